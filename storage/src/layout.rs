@@ -110,7 +110,9 @@ fn is_ours(folder: &str, name: &str) -> bool {
             let group = stem.strip_prefix(['g', 'r']).and_then(|rest| rest.split_once('-'));
             group.is_some_and(|(group, _)| is_number(group))
         }
-        "spool" => is_number(stem) && matches!(extension, "spool" | "spool-new"),
+        "spool" => {
+            is_number(stem) && matches!(extension, "spool" | "spool-new" | "attachment" | "attachment-new")
+        }
         _ => {
             let name = name.trim_end_matches(".new").trim_end_matches(".dolomedes-new");
             matches!(name, "owner" | "columns" | "skipped.jsonl")

@@ -11,10 +11,13 @@ pub const MAX_CODINGS: usize = 2;
 
 /// The compression ratio is not checked below this decoded size, because a mostly blank page compresses very
 /// well.
-const RATIO_CHECK_THRESHOLD: usize = 1024 * 1024;
+const RATIO_CHECK_THRESHOLD: u64 = 1024 * 1024;
 
 /// Size of the buffer between two stacked codings.
 const SCRATCH: usize = 32 * 1024;
+
+/// The most that is decoded at once from a body that does not stay in memory. More counts as a decompression bomb.
+const MAX_PASSING: u64 = 128 << 20;
 
 /// Size limits of a response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +88,8 @@ pub(super) struct ReceivedBody {
     pub(super) body: Bytes,
     pub(super) wire: Option<Bytes>,
     pub(super) wire_bytes: u64,
+    /// Including discarded ones.
+    pub(super) decoded_bytes: u64,
     pub(super) codings: Vec<Coding>,
     pub(super) cut: Option<Cut>,
 }
@@ -100,6 +105,8 @@ pub(super) struct BodyReceiver {
     wire: ChunkBuffer,
     keep_wire: bool,
     wire_bytes: u64,
+    /// Decoded bytes that have been passed on.
+    discarded: u64,
     /// Bytes of intermediate output between two codings.
     between: u64,
     cut: Option<Cut>,
@@ -133,6 +140,14 @@ impl ChunkBuffer {
         };
     }
 
+    fn as_slice(&self) -> &[u8] {
+        match self {
+            ChunkBuffer::None => &[],
+            ChunkBuffer::One(bytes) => bytes,
+            ChunkBuffer::Many(bytes) => bytes,
+        }
+    }
+
     fn into_bytes(self) -> Bytes {
         match self {
             ChunkBuffer::None => Bytes::new(),
@@ -159,6 +174,7 @@ impl BodyReceiver {
             wire: ChunkBuffer::None,
             keep_wire,
             wire_bytes: 0,
+            discarded: 0,
             between: 0,
             cut,
             ended: false,
@@ -173,8 +189,20 @@ impl BodyReceiver {
 
     /// Approximate bytes in memory.
     pub(super) fn held_bytes(&self) -> u64 {
-        let received = if self.keep_wire || self.decoders.is_empty() { self.wire_bytes } else { 0 };
-        received + self.out.len() as u64
+        (self.wire.as_slice().len() + self.out.len()) as u64
+    }
+
+    /// The decoded bytes in memory.
+    pub(super) fn decoded(&self) -> &[u8] {
+        if self.decoders.is_empty() { self.wire.as_slice() } else { &self.out }
+    }
+
+    /// Frees them. They still count towards the limits, and the bytes as received are no longer kept.
+    pub(super) fn discard_decoded(&mut self) {
+        self.discarded += self.decoded().len() as u64;
+        self.wire = ChunkBuffer::None;
+        self.out = Vec::new();
+        self.keep_wire = false;
     }
 
     /// Adds a chunk. Returns `false` when the caller should stop reading.
@@ -214,7 +242,7 @@ impl BodyReceiver {
         if self.out.capacity() == 0 {
             self.out.reserve(self.first_reservation(chunk.len()));
         }
-        let caps = Caps::new(&self.limits, self.wire_bytes);
+        let caps = Caps::new(&self.limits, self.wire_bytes, self.discarded);
         let step = match self.decoders.as_mut_slice() {
             [only] => drain(only, chunk, &mut self.out, &caps)?,
             [outer, inner] => {
@@ -251,6 +279,7 @@ impl BodyReceiver {
         if self.cut.is_none() && self.wire_bytes > 0 {
             self.cut = self.flush().err();
         }
+        let decoded_bytes = self.discarded + self.decoded().len() as u64;
         let wire = self.wire.into_bytes();
         let (body, wire) = match (self.decoders.is_empty(), self.keep_wire) {
             (true, true) => (wire.clone(), Some(wire)),
@@ -258,11 +287,18 @@ impl BodyReceiver {
             (false, true) => (Bytes::from(self.out), Some(wire)),
             (false, false) => (Bytes::from(self.out), None),
         };
-        ReceivedBody { body, wire, wire_bytes: self.wire_bytes, codings: self.codings, cut: self.cut }
+        ReceivedBody {
+            body,
+            wire,
+            wire_bytes: self.wire_bytes,
+            decoded_bytes,
+            codings: self.codings,
+            cut: self.cut,
+        }
     }
 
     fn flush(&mut self) -> Result<(), Cut> {
-        let caps = Caps::new(&self.limits, self.wire_bytes);
+        let caps = Caps::new(&self.limits, self.wire_bytes, self.discarded);
         match self.decoders.as_mut_slice() {
             [only] => self.out.extend(only.finish()?),
             [outer, inner] => {
@@ -282,11 +318,15 @@ struct Caps {
 }
 
 impl Caps {
-    fn new(limits: &Limits, wire_bytes: u64) -> Self {
-        let by_ratio = wire_bytes.saturating_mul(u64::from(limits.ratio));
+    fn new(limits: &Limits, wire_bytes: u64, discarded: u64) -> Self {
+        let mut by_ratio = wire_bytes.saturating_mul(u64::from(limits.ratio)).max(RATIO_CHECK_THRESHOLD);
+        if discarded > 0 {
+            by_ratio = by_ratio.saturating_sub(discarded).min(MAX_PASSING);
+        }
         Self {
-            decoded: usize::try_from(limits.decoded_bytes).unwrap_or(usize::MAX - 1),
-            by_ratio: usize::try_from(by_ratio).unwrap_or(usize::MAX).max(RATIO_CHECK_THRESHOLD),
+            decoded: usize::try_from(limits.decoded_bytes.saturating_sub(discarded))
+                .unwrap_or(usize::MAX - 1),
+            by_ratio: usize::try_from(by_ratio).unwrap_or(usize::MAX),
         }
     }
 }

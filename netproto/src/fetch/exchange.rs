@@ -13,6 +13,7 @@ use url::Url;
 use super::body::{Cut, Limits};
 use super::config::Deadlines;
 use super::decode::Coding;
+use super::overflow::Overflow;
 use super::timings::Timings;
 use super::tls::TlsInfo;
 
@@ -54,6 +55,7 @@ impl Request {
 pub(super) struct Outgoing {
     pub(super) request: Request,
     pub(super) body: Bytes,
+    pub(super) overflow: Option<Arc<dyn Overflow>>,
 }
 
 impl std::ops::Deref for Outgoing {

@@ -22,6 +22,7 @@ use super::guard::AddressGuard;
 use super::http3::{Http3, Route};
 use super::intermediates::{self, Intermediates};
 use super::names::{Names, Resolve};
+use super::overflow::{Diversion, Overflow};
 use super::phase::{Phase, Progress};
 use super::read::{Chunks, LARGE_BODIES, LargeBodyPermit, read_body};
 use super::send::Sending;
@@ -139,8 +140,23 @@ impl Fetcher {
     /// As [`Fetcher::fetch`].
     pub async fn send(
         &self,
+        request: Request,
+        body: Bytes,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> Result<Fetched, FetchFailure> {
+        self.send_overflowing(request, body, None, sent).await
+    }
+
+    /// As [`Fetcher::send`]. If `overflow` takes the response's body, [`Fetched::body`] has only its start and
+    /// [`Fetched::wire`] is empty. The sizes and limits are those of the whole body.
+    ///
+    /// # Errors
+    /// As [`Fetcher::fetch`], and if the overflow cannot write.
+    pub async fn send_overflowing(
+        &self,
         mut request: Request,
         body: Bytes,
+        overflow: Option<Arc<dyn Overflow>>,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Result<Fetched, FetchFailure> {
         exchange::strip_userinfo(&mut request.url);
@@ -153,7 +169,7 @@ impl Fetcher {
         if !body.is_empty() || !request.method.is_safe() {
             request.headers.insert(header::CONTENT_LENGTH, body.len().into());
         }
-        let request = Outgoing { request, body };
+        let request = Outgoing { request, body, overflow };
 
         let (mut downloads, mut shortage_deadline) = (0, None);
         loop {
@@ -195,7 +211,7 @@ impl Fetcher {
         if let Some(agent) = self.shared.headers.get(header::USER_AGENT) {
             request.headers.insert(header::USER_AGENT, agent.clone());
         }
-        let mut request = Outgoing { request, body: Bytes::new() };
+        let mut request = Outgoing { request, body: Bytes::new(), overflow: None };
         for _ in 0..=MAX_ISSUER_REDIRECTS {
             exchange::strip_userinfo(&mut request.request.url);
             let fetched =
@@ -342,21 +358,32 @@ impl Fetcher {
         let http::response::Parts { status, version, headers, .. } = parts;
         let mut intake = BodyReceiver::new(&headers, limits, keep_wire, length);
         let mut room = LargeBodyPermit { semaphore: &self.shared.large_bodies, taken: None };
-        let cut = read_body(body, &mut intake, &mut room, &deadlines, started, sleep).await;
+        let overflow = request.overflow.as_deref().filter(|_| status.is_success());
+        let mut diversion = Diversion::new(overflow, &headers);
+        let read = read_body(body, &mut intake, &mut room, &mut diversion, &deadlines, started, sleep).await;
         timings.total = started.elapsed();
-        let cut = cut.map_err(|kind| {
-            let message =
-                format!("after {} bytes of the body ({})", intake.wire_bytes(), exchange::shown(url));
-            fail(kind, message, timings)
-        })?;
+        let cut = match read {
+            Ok(cut) => cut,
+            Err(kind) => {
+                let message =
+                    format!("after {} bytes of the body ({})", intake.wire_bytes(), exchange::shown(url));
+                let failure = fail(kind, message, timings);
+                let Some(overflow) = diversion.taker() else { return Err(failure) };
+                overflow.timed_out(failure);
+                Some(Cut::Incomplete)
+            }
+        };
         let taken = intake.finish(cut);
+        let body = diversion
+            .finish(taken.body)
+            .map_err(|error| fail(FailureKind::InvalidRequest, error.to_string(), timings))?;
         Ok(Fetched {
             status,
             version,
             headers,
-            decoded_bytes: taken.body.len() as u64,
-            body: taken.body,
-            wire: taken.wire,
+            decoded_bytes: taken.decoded_bytes,
+            body,
+            wire: taken.wire.or_else(|| keep_wire.then(Bytes::new)),
             wire_bytes: taken.wire_bytes,
             encodings: taken.codings,
             truncated: taken.cut,

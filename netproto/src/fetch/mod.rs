@@ -16,6 +16,7 @@
 //! | `tls`, `trust`, `intermediates`, `tls_message` | TLS setup, certificate verification, error messages |
 //! | `tls_profile`, `client_identity` | ClientHello profiles; the client certificate |
 //! | `body`, `decode` | Body decoding within size limits (no I/O) |
+//! | `overflow` | Bodies that do not stay in memory |
 //! | `failure` | Stable failure names |
 //! | `redirect`, `retry_after`, `link_header` | Header parsers (pure) |
 //! | `cookies` | The cookie jar |
@@ -40,6 +41,7 @@ mod https_record;
 mod intermediates;
 pub mod link_header;
 mod names;
+mod overflow;
 mod phase;
 mod pool;
 mod read;
@@ -65,6 +67,7 @@ pub use exchange::{Conditional, Fetched, Request};
 pub use failure::{FailureKind, FetchFailure};
 pub use fetcher::Fetcher;
 pub use names::{Http3Lookup, Http3Record, Resolve, ResolveError, ResolveErrorKind, Resolving};
+pub use overflow::{OVERFLOW_BYTES, OVERFLOW_START_BYTES, Overflow};
 pub use read::LARGE_BODIES;
 pub use static_names::{BadStaticName, StaticNames};
 pub use timings::Timings;

@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::Body as _;
@@ -13,6 +12,7 @@ use super::body::{BodyReceiver, Cut};
 use super::config::Deadlines;
 use super::deadline::{earliest, within};
 use super::failure::{FailureKind, walk};
+use super::overflow::Diversion;
 
 /// Maximum number of bodies over 1 MiB in memory. Others wait, with their timeouts suspended. With the
 /// default size limits, this bounds memory to about 300 MiB whatever servers send.
@@ -27,12 +27,10 @@ pub(super) struct LargeBodyPermit<'a> {
 }
 
 impl LargeBodyPermit<'_> {
-    /// Acquires a permit and returns the time waited. The wait is finite, because every holder has timeouts.
-    async fn wait(&mut self) -> Duration {
-        let since = Instant::now();
+    /// Acquires a permit. The wait is finite, because every holder has timeouts.
+    async fn wait(&mut self) {
         // The semaphore is never closed.
         self.taken = self.semaphore.clone().acquire_owned().await.ok();
-        since.elapsed()
     }
 }
 
@@ -58,6 +56,7 @@ pub(super) async fn read_body(
     mut body: impl Chunks,
     intake: &mut BodyReceiver,
     room: &mut LargeBodyPermit<'_>,
+    diversion: &mut Diversion<'_>,
     deadlines: &Deadlines,
     started: Instant,
     mut sleep: Pin<&mut Sleep>,
@@ -92,17 +91,29 @@ pub(super) async fn read_body(
                 if !intake.push(bytes) {
                     return Ok(None);
                 }
-                if intake.held_bytes() > LARGE_BODY && room.taken.is_none() {
-                    // Waiting for a permit does not count against the server's timeouts.
-                    let waited = room.wait().await;
-                    end += waited;
-                    window_end += waited;
+                let since = Instant::now();
+                if diversion.drain(intake) {
+                    room.taken = None;
+                } else if intake.held_bytes() > LARGE_BODY
+                    && room.taken.is_none()
+                    && diversion.taker().is_none()
+                {
+                    room.wait().await;
+                } else {
+                    last = since;
+                    continue;
                 }
+                if diversion.error.is_some() {
+                    return Ok(Some(Cut::Incomplete));
+                }
+                // Waiting for the disk or for a permit does not count against the server's timeouts.
+                last = Instant::now();
+                end += last - since;
+                window_end += last - since;
             }
             Ok(None) => return Ok(None),
             Err(cut) => return Ok(Some(cut)),
         }
-        last = Instant::now();
     }
 }
 

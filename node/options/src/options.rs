@@ -215,7 +215,7 @@ options! {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     send_traceparent: bool [since 2],
     /// Add a middleware step, such as '{hosts: example.com, random-delay: 2s}' (repeatable); other keys: headers,
-    /// user-agents, referer, basic-auth, bearer-token, login, cookies-file, adaptive-delay, proxies, mirrors
+    /// user-agents, referer, basic-auth, bearer-token, login, cookies-file, pin-cookies, cookies, encoding, adaptive-delay, proxies, mirrors
     #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Network")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     middleware: Vec<serde_json::Value> [since 2],
@@ -406,6 +406,10 @@ options! {
     /// Ignore the order of query parameters when deduplicating URLs
     #[arg(long, help_heading = "Scope")]
     sort_query: bool [since 1],
+    /// Treat a site with and without www and TLS as one, and fetch its links under the seed's name
+    #[arg(long, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    fold_twins: bool [since 4],
     /// Detect crawler traps, such as endless calendars, and stop following them [default: on]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = "Scope")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -32,6 +32,9 @@ pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, Strin
         ("middleware", _) if has_step_with("encoding", value) => {
             Some((4, "middleware with an encoding".to_owned()))
         }
+        ("middleware", _) if has_step_with("cookies", value) || has_step_with("pin-cookies", value) => {
+            Some((4, "middleware that pins cookies".to_owned()))
+        }
         ("sink", _) if value.to_string().contains("exact=") => Some((4, "sink csv?exact".to_owned())),
         ("middleware", _) if has_step_with("login", value) => Some((3, "middleware with a login".to_owned())),
         ("sink", _) if value.as_array().is_some_and(|sinks| sinks.iter().any(is_postgres)) => {

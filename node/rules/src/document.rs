@@ -59,6 +59,12 @@ impl Page<'_> {
             || self.essence() == "application/pdf" && self.format() == Format::Binary
     }
 
+    /// Whether rules or `--content` can read anything in its body.
+    #[doc(hidden)]
+    pub fn has_text(&self) -> bool {
+        self.format() != Format::Binary || self.is_pdf()
+    }
+
     /// Its body, decoded.
     #[doc(hidden)]
     pub fn text(&self) -> String {

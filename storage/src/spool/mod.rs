@@ -4,6 +4,7 @@
 //! One thread appends ([`Spool`]) while others read and release ([`SpoolReader`]). All calls block on the disk. After a
 //! failed write or sync, appends and syncs fail until the spool is reopened, because the state on disk is unknown.
 
+mod attachment;
 mod reader;
 mod recovery;
 mod segment;
@@ -20,6 +21,7 @@ use std::{
     sync::Arc,
 };
 
+pub use attachment::NewAttachment;
 use reader::{Shared, Span, State, file_name, sync_dir};
 pub use reader::{SpoolEntry, SpoolHold, SpoolReader};
 use segment::{HEADER, Header, RECORD_HEADER};
@@ -149,6 +151,8 @@ impl Spool {
                 (file, span)
             }
         };
+        state.attachments = attachment::recover(dir, state.last_seq)?;
+        state.total_bytes += state.attachments.iter().map(|kept| kept.bytes).sum::<u64>();
         state.synced_upto = state.last_seq;
         let recovered = Recovered {
             first_seq: state.segments.front().map_or(1, |span| span.first),
@@ -198,6 +202,18 @@ impl Spool {
             self.flush()?;
         }
         Ok(seq)
+    }
+
+    /// Makes `file` the attachment of the record that is appended next. It counts towards the spool's size.
+    pub fn attach(&mut self, file: &NewAttachment) -> Result<()> {
+        self.check_usable()?;
+        let dir = &self.shared.dir;
+        let bytes = file.keep(dir, self.next).map_err(|source| Error::io("add a file to", dir, source))?;
+        sync_dir(dir)?;
+        let mut state = self.shared.state();
+        state.attachments.push_back(attachment::Kept { seq: self.next, bytes });
+        state.total_bytes += bytes;
+        Ok(())
     }
 
     /// Appends records in order and returns the sequence number of the last one.

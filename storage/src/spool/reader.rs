@@ -11,7 +11,10 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 
-use super::segment::{self, HEADER, RECORD_HEADER};
+use super::{
+    attachment::{self, Kept},
+    segment::{self, HEADER, RECORD_HEADER},
+};
 use crate::{Error, Result};
 
 /// A record read back.
@@ -44,9 +47,11 @@ pub(super) struct Shared {
 pub(super) struct State {
     /// Ascending, without gaps; the last one is being appended to.
     pub(super) segments: VecDeque<Span>,
+    /// Ascending.
+    pub(super) attachments: VecDeque<Kept>,
     pub(super) synced_upto: u64,
     pub(super) last_seq: u64,
-    /// Bytes of all segments, written or still buffered.
+    /// Bytes of all segments, written or still buffered, and of the attachments.
     pub(super) total_bytes: u64,
     /// The lowest of `requested` and `holds`.
     pub(super) released_upto: u64,
@@ -75,26 +80,32 @@ impl Shared {
 
     pub(super) fn release(&self, upto: u64) -> Result<()> {
         let _deleting = self.deleting.lock().unwrap_or_else(PoisonError::into_inner);
-        loop {
-            let (path, bytes) = {
-                let mut state = self.state();
-                state.requested = state.requested.max(upto.min(state.last_seq));
-                let allowed = state.holds.iter().copied().fold(state.requested, u64::min);
-                state.released_upto = state.released_upto.max(allowed);
-                match (state.segments.front().copied(), state.segments.get(1).copied()) {
-                    (Some(oldest), Some(next)) if next.first <= state.released_upto.saturating_add(1) => {
-                        state.segments.pop_front();
-                        state.total_bytes = state.total_bytes.saturating_sub(oldest.bytes);
-                        (self.path(oldest.first), oldest.bytes)
-                    }
-                    _ => return Ok(()),
-                }
-            };
-            tracing::debug!(segment = %path.display(), bytes, "spool segment released");
-            fs::remove_file(&path).map_err(|source| Error::io("remove the segment", &path, source))?;
+        while let Some(path) = self.take_released(upto) {
+            tracing::debug!(file = %path.display(), "released from the spool");
+            fs::remove_file(&path).map_err(|source| Error::io("remove", &path, source))?;
             // One by one and in order, so that a crash leaves no gap between the segments that remain.
             sync_dir(&self.dir)?;
         }
+        Ok(())
+    }
+
+    /// Forgets the oldest attachment or segment that nobody needs, and returns its path.
+    fn take_released(&self, upto: u64) -> Option<PathBuf> {
+        let mut state = self.state();
+        state.requested = state.requested.max(upto.min(state.last_seq));
+        let allowed = state.holds.iter().copied().fold(state.requested, u64::min);
+        let released = state.released_upto.max(allowed);
+        state.released_upto = released;
+        let (path, bytes) = if let Some(kept) = state.attachments.pop_front_if(|kept| kept.seq <= released) {
+            (attachment::path(&self.dir, kept.seq), kept.bytes)
+        } else if state.segments.get(1)?.first <= released.saturating_add(1) {
+            let oldest = state.segments.pop_front()?;
+            (self.path(oldest.first), oldest.bytes)
+        } else {
+            return None;
+        };
+        state.total_bytes = state.total_bytes.saturating_sub(bytes);
+        Some(path)
     }
 }
 
@@ -149,7 +160,12 @@ impl SpoolReader {
         self.shared.state().synced_upto
     }
 
-    /// The size of all segments in bytes.
+    /// Where the [attachment](super::Spool::attach) of a record is, if it has one.
+    pub fn attachment(&self, seq: u64) -> PathBuf {
+        attachment::path(&self.shared.dir, seq)
+    }
+
+    /// The size of all segments and attachments in bytes.
     pub fn total_bytes(&self) -> u64 {
         self.shared.state().total_bytes
     }

@@ -329,3 +329,35 @@ fn a_hold_keeps_records_and_trimming_frees_the_last_segment() {
     assert_eq!((reader.first_seq(), reader.total_bytes()), (5, HEADER as u64));
     assert_eq!(Spool::open(dir.path(), options).unwrap().0.append(b"e").unwrap(), 5);
 }
+
+#[test]
+fn an_attachment_lives_as_long_as_its_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let open =
+        || Spool::open(dir.path(), SpoolOptions { max_bytes: 1_000, ..SpoolOptions::default() }).unwrap().0;
+    let file = || {
+        let mut file = NewAttachment::create(dir.path()).unwrap();
+        file.append(&[7; 2_000]).unwrap();
+        file
+    };
+    let files = || fs::read_dir(dir.path()).unwrap().count();
+    let mut spool = open();
+    spool.attach(&file()).unwrap();
+    spool.append(b"kept").unwrap();
+    spool.sync().unwrap();
+    // A crash leaves one without its record, and one unfinished.
+    spool.attach(&file()).unwrap();
+    std::mem::forget(file());
+    assert_eq!(files(), 4);
+
+    let mut spool = open();
+    assert_eq!(files(), 2);
+    assert_eq!(fs::read(spool.reader().attachment(1)).unwrap(), [7; 2_000]);
+    assert!(spool.is_full());
+    let mut hold = spool.hold(0);
+    spool.release(1).unwrap();
+    assert_eq!(files(), 2);
+    hold.release(1).unwrap();
+    assert_eq!(files(), 1);
+    assert!(spool.reader().total_bytes() < 1_000);
+}

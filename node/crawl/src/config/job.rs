@@ -29,6 +29,9 @@ pub struct JobSpec {
     pub keep_tracking: bool,
     /// Sort query parameters.
     pub sort_query: bool,
+    /// Fetch links under their seed's name, whether or not they have `www.` and TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fold_twins: bool,
     /// Disregard robots.txt, meta robots and nofollow.
     pub ignore_robots: bool,
     /// Output directory, absolute.
@@ -58,6 +61,7 @@ impl JobSpec {
             sitemaps: !options.no_sitemaps,
             keep_tracking: options.keep_tracking,
             sort_query: options.sort_query,
+            fold_twins: options.fold_twins,
             ignore_robots: options.ignore_robots,
             out,
             warc: options.warc,

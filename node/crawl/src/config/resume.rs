@@ -34,6 +34,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["assets"], Refused(|old, new| old.assets != new.assets)),
     (&["keep-tracking"], Refused(|old, new| old.keep_tracking != new.keep_tracking)),
     (&["sort-query"], Refused(|old, new| old.sort_query != new.sort_query)),
+    (&["fold-twins"], Refused(|old, new| old.fold_twins != new.fold_twins)),
     (&["ignore-robots"], Refused(|old, new| old.ignore_robots != new.ignore_robots)),
     (&["no-sitemaps"], Refused(|old, new| old.sitemaps != new.sitemaps)),
     (&["warc"], Refused(|old, new| old.warc != new.warc)),

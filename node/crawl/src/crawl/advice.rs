@@ -38,8 +38,8 @@ impl Advice {
         {
             let host = url.host_str().unwrap_or_default();
             let text = format!(
-                "{host} has replaced your cookie `{name}`, and later pages get its value; if a link does that, leave it out \
-                 with --exclude and --fresh"
+                "{host} has replaced your cookie `{name}`, and later pages get its value; --middleware \
+                 '{{pin-cookies: {name}}}' --fresh keeps yours"
             );
             self.reporter.warn("cookies", text);
         }
@@ -49,7 +49,7 @@ impl Advice {
     pub(crate) fn on_page(&self, plan: &Plan<'_>, record: &PageRecord) {
         let url = &plan.work.url;
         self.reporter.stats().usage().add(url, record.referrer.as_deref(), is_secondary(url, record));
-        // Seeds are fetched whatever `--exclude` says.
+        // Seeds are never folded.
         if !plan.work.task.is_seed()
             && let Some(text) = self.twins.observe(url, record, plan.round())
         {

@@ -4,6 +4,7 @@
 mod advice;
 mod driver;
 pub mod explain;
+mod large_bodies;
 pub(crate) mod open;
 mod preflight;
 mod recrawl;
@@ -313,6 +314,8 @@ async fn work_on(
         let stages = Arc::new(Stages {
             planner: Planner::new(config, &scope_seeds, rules.clone()),
             large_sitemaps: LargeSitemaps::new(config.network.max_body),
+            large_bodies: large_bodies::LargeBodies::new(config, frontier, &dirs.spool)
+                .filter(|_| has_rounds),
             requester,
             retries: Retries::new(run, embedded && config.seed_file.is_none() && watch.counters().units == 0),
             redirects: Redirects::new(run, rules.clone(), reporter.clone(), !embedded),
@@ -351,6 +354,8 @@ async fn work_on(
             extractor: extractor.clone(),
             reporter: stages.reporter.clone(),
         });
+        let links = rules.clone();
+        let sites_frontier = frontier.clone();
         let finisher = Finisher {
             frontier: frontier.clone(),
             queue,
@@ -399,6 +404,7 @@ async fn work_on(
         let end = tokio::select! {
             end = driver.run() => end,
             never = extractor.reload() => match never {},
+            never = links.streamed_sites.follow(&sites_frontier, &dirs.job) => match never {},
             never = restart => match never {},
             never = supervisor.run() => match never {},
         };

@@ -149,6 +149,7 @@ pub(crate) async fn open(
     let whole =
         CrawlConfig { job: JobSpec { seeds: spec.seeds.clone(), ..config.job.clone() }, ..config.clone() };
     let mut rules = LinkRules::new(&whole, spec.hash_seed, year(clock))?;
+    rules.streamed_sites.load(frontier, &dirs.job).await?;
 
     let in_cluster = matches!(frontier, Frontier::Cluster(_));
     let offsets = CommittedOffsets::open(&dirs.sinks)?;

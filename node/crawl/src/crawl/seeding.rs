@@ -2,7 +2,7 @@
 //! that earlier runs gave up.
 
 use anyhow::{Context as _, bail};
-use dolomedes_document::url::{CanonicalRules, ScopeKind};
+use dolomedes_document::url::{CanonicalRules, canonicalize, scope::Scope};
 use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
 use tokio::sync::mpsc;
 
@@ -10,8 +10,12 @@ use super::AttachedJob;
 use crate::{
     config::CrawlConfig,
     frontier::Frontier,
-    model::shortfall::Kind,
-    seeds::{SeedLine, SeedReader},
+    links::rules::scope_seeds,
+    model::{job::JOB, shortfall::Kind},
+    seeds::{
+        SeedLine, SeedReader,
+        sites::{self, SiteHasher, Sites},
+    },
     stages::s7_commit::finisher::enqueue,
     status::watch::Watch,
 };
@@ -59,16 +63,27 @@ pub(super) async fn add_seeds(
         .collect::<anyhow::Result<Vec<NewMessage>>>()?;
     let mut added = enqueue(frontier, attached.queue, seeds, |_| {}).await?;
     if let Some(file) = file {
-        let is_limited = config.job.scope != ScopeKind::Any && config.job.max_depth != Some(0);
-        if let Some(notice) = file.streaming_notice().filter(|_| is_limited) {
-            watch.notify(notice);
-        }
+        let spec = &attached.spec;
+        let hasher = SiteHasher::new(spec.scope, spec.max_depth, spec.hash_seed);
+        let stored_scope = Scope::new(spec.scope, &scope_seeds(spec, &canonical), &[], &[])?;
+        let stored_sites = Sites::new(spec.scope, spec.hash_seed);
+        stored_sites.load(frontier, JOB).await?;
         let (mut batches, mut read, mut bad) = (read_ahead(file)?, 0, 0);
         while let Some(lines) = batches.recv().await {
             let mut seeds = Vec::with_capacity(BATCH);
+            let mut new_sites = Vec::new();
             for line in lines? {
                 match line {
-                    SeedLine::Url(url) => seeds.push(message(url)?),
+                    SeedLine::Url(url) => {
+                        if let Some(hasher) = hasher {
+                            let seed = canonicalize(url.clone(), &canonical)?;
+                            let site = hasher.of_seed(&seed);
+                            if !stored_scope.check(&seed).is_in() && !stored_sites.contains(site) {
+                                new_sites.push(site);
+                            }
+                        }
+                        seeds.push(message(url)?);
+                    }
                     SeedLine::Bad(line) => {
                         bad += 1;
                         if bad <= MAX_BAD_LINES {
@@ -77,6 +92,7 @@ pub(super) async fn add_seeds(
                     }
                 }
             }
+            sites::store(frontier, JOB, new_sites).await?;
             read += seeds.len() as u64;
             added += enqueue(frontier, attached.queue, seeds, |_| {}).await?;
             watch.set_seeds_read(read);

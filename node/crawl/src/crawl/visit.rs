@@ -10,13 +10,13 @@ use dolomedes_sink::record::{Exchange, Extras, PageRecord, SkipReason, StoredFil
 use http::StatusCode;
 use url::Position;
 
-use super::advice::Advice;
+use super::{advice::Advice, large_bodies::LargeBodies};
 use crate::{
     links::{
         actions,
         rules::{LinkRules, Source},
     },
-    middleware::Reply,
+    middleware::{Call, Reply},
     model::{
         cause::Cause,
         challenge,
@@ -60,6 +60,7 @@ use crate::{
 pub(crate) struct Stages {
     pub planner: Planner,
     pub large_sitemaps: LargeSitemaps,
+    pub large_bodies: Option<LargeBodies>,
     pub requester: Requester,
     pub retries: Retries,
     pub redirects: Redirects,
@@ -131,11 +132,11 @@ impl Stages {
         let (max_body, _permit) = self.large_sitemaps.allowance(plan.identity, work.task.kind).await.unzip();
         let attempt = observe::attempt(&self.reporter.job, plan.identity, work);
         let visit = pin!(async {
-            let mut reply = self.requester.send(s2_send::call(&self.requester, &plan, max_body), sent).await;
-            if ranges::can_continue(&reply) {
-                let call = s2_send::call(&self.requester, &plan, max_body);
-                reply = Box::pin(ranges::continue_download(&self.requester, call, reply, sent)).await;
-            }
+            let streaming = self.large_bodies.as_ref().and_then(|it| it.streaming(&plan, &self.extractor));
+            let call =
+                || Call { streaming: streaming.clone(), ..s2_send::call(&self.requester, &plan, max_body) };
+            let mut reply = ranges::send_whole(&self.requester, call, sent).await;
+            draft.streamed = reply.streamed.take();
             s2_send::note_reply(&reply, &plan, &mut draft, &self.reporter);
             if let Ok(response) = &reply.result {
                 let credentials = reply.cookies_changed.then_some(&self.requester.credentials);
@@ -406,7 +407,7 @@ impl Stages {
                 || plan.request().paging.is_some(),
             only: rules.map(|version| &version.rules).filter(|rules| rules.follow_only()),
             data_hash: output.data_hash,
-            unchanged: !output.depends_on_headers && reading::is_processed(plan, rules, response),
+            unchanged: !output.depends_on_headers && reading::is_processed(plan, rules, response, draft),
             links_only: plan.is_links_only(),
             navigation: rendered.and_then(|it| it.navigation.as_ref()),
             is_stub,
@@ -499,12 +500,18 @@ impl Stages {
             extras.file = rendered.screenshot;
             extras.rendering = rendered.archived;
         }
+        if let (Some(large_bodies), Some(response)) = (&self.large_bodies, &mut response)
+            && let Err(error) = large_bodies.attach(response, &mut extras, &mut draft)
+        {
+            self.reporter.warn("large bodies", error.to_string());
+            return Again { after_ms: 60_000, is_free: false, ..Again::now("disk") }.into();
+        }
         let mut exchange = response.and_then(|response| self.archive(plan, response));
         let rules = self.extractor.current();
         let inventory =
             self.comparer.take_inventory(plan, rules.as_deref(), end, &mut reading, &mut links, &mut draft);
-        let mut compared =
-            self.comparer.compare(plan, inventory, reading, &links, exchange.as_ref(), &mut draft);
+        let archived = exchange.as_ref().map(|exchange| (exchange, extras.large_body.as_ref()));
+        let mut compared = self.comparer.compare(plan, inventory, reading, &links, archived, &mut draft);
         if let Some(exchange) = &mut exchange {
             exchange.decoded_digest = digest.or_else(|| draft.page.digest.clone());
         }

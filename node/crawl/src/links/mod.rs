@@ -1,6 +1,7 @@
 //! Turns links and redirects into frontier messages, or says why not. Cores.
 
 pub(crate) mod actions;
+mod fold;
 pub(crate) mod hsts;
 pub(crate) mod prefix;
 pub(crate) mod redirect;

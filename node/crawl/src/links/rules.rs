@@ -1,8 +1,8 @@
 //! Decides which links a job follows: canonical form, scope, traps and depth. A pure core.
 
 mod built;
+mod source;
 
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use dolomedes_document::{
     trap::{Detector, TrapRules},
     url::{
@@ -10,20 +10,19 @@ use dolomedes_document::{
         fingerprint::fingerprint,
         host_key::host_key,
         route,
-        scope::{OutReason, Scope, ScopeError, ScopeKind, SeedIndex, Verdict},
+        scope::{OutReason, Scope, ScopeError, ScopeKind, Verdict},
     },
 };
 use dolomedes_options::host_pattern;
-use dolomedes_raft::{
-    command::{NewMessage, rounds::Recurring},
-    machine::limits::PAYLOAD_BYTES,
-};
+use dolomedes_raft::{command::NewMessage, machine::limits::PAYLOAD_BYTES};
 use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
+pub(crate) use self::source::Source;
 use super::{
     actions::ActionGuard,
+    fold::SeedOrigins,
     hsts::Hsts,
     prefix::{self, SeedDirectories},
 };
@@ -32,8 +31,9 @@ use crate::{
     credentials,
     model::{
         known::{self, KnownCache},
-        task::{self, Details, LeasedTask, Task, TaskKind},
+        task::{Details, LeasedTask, Task},
     },
+    seeds::sites::Sites,
 };
 
 /// Maximum size in bytes of the cache of known URLs.
@@ -46,8 +46,6 @@ const CONFIRMED_BYTES: usize = 4 << 20;
 /// Leaves room for what the frontier adds.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = PAYLOAD_BYTES - (1 << 10);
 
-static PLAIN: std::sync::LazyLock<Request> = std::sync::LazyLock::new(Request::default);
-
 /// A job's compiled link rules and their caches.
 #[derive(Debug)]
 pub(crate) struct LinkRules {
@@ -56,6 +54,10 @@ pub(crate) struct LinkRules {
     /// The crawl's scope.
     scope: Scope,
     scope_kind: ScopeKind,
+    /// What the seeds that are not stored with the job add to the scope.
+    pub streamed_sites: Sites,
+    /// Present with `--fold-twins`.
+    seed_origins: Option<SeedOrigins>,
     /// Present with `--scope prefix`.
     seed_directories: Option<SeedDirectories>,
     /// The host keys of the seeds that are front pages.
@@ -83,7 +85,7 @@ pub(crate) struct LinkRules {
     pub actions: Option<ActionGuard>,
     /// Fingerprints of the links that asked for confirmation. An earlier run may have queued them.
     pub confirmed: KnownCache,
-    /// Whether the frontier has rounds, and so reads [`Recurring`] payloads.
+    /// Whether the frontier has rounds, and so reads `Recurring` payloads.
     pub has_rounds: bool,
     /// Whether visits have inventories, which needs rules and cluster version 4.
     pub is_reconciled: bool,
@@ -117,16 +119,19 @@ pub(crate) enum LinkVerdict {
     Unusable,
 }
 
-/// The scope of a job. Invalid seeds are skipped here, and reported when they are enqueued.
+/// The scope of a job.
 pub(crate) fn scope_of(job: &JobSpec, canonical: &CanonicalRules) -> Result<Scope, ScopeError> {
-    let seeds: Vec<Url> = job
-        .seeds
-        .iter()
-        .filter_map(|seed| canonical::parse(seed, canonical).ok())
-        .flat_map(|seed| [www_twin(&seed), Some(seed)])
-        .flatten()
-        .collect();
-    Scope::new(job.scope, &seeds, &job.include, &job.exclude)
+    Scope::new(job.scope, &scope_seeds(job, canonical), &job.include, &job.exclude)
+}
+
+/// The stored seeds and their twins. Invalid seeds are skipped here, and reported when they are enqueued.
+pub(crate) fn scope_seeds(job: &JobSpec, canonical: &CanonicalRules) -> Vec<Url> {
+    let mut seeds = Vec::new();
+    for seed in job.seeds.iter().flat_map(|seed| canonical::parse(seed, canonical)) {
+        seeds.extend(www_twin(&seed));
+        seeds.push(seed);
+    }
+    seeds
 }
 
 /// The name of an out-of-scope verdict in the output.
@@ -153,6 +158,8 @@ impl LinkRules {
             scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,
+            streamed_sites: Sites::new(job.scope, hash_seed),
+            seed_origins: job.fold_twins.then(|| SeedOrigins::new(&job.seeds)),
             seed_directories: (job.scope == ScopeKind::Prefix).then(|| SeedDirectories::new(&job.seeds)),
             front_pages: (job.seeds.iter().flat_map(|seed| Url::parse(seed)).filter(is_front_page))
                 .flat_map(|seed| [www_twin(&seed), Some(seed)])
@@ -222,7 +229,7 @@ impl LinkRules {
             || self.front_pages.contains(host_key(&work.url).as_ref())
     }
 
-    /// The [`Recurring::rank`] of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
+    /// The `Recurring::rank` of a URL at `depth`. Only a depth limit makes it matter which link is the shortest path.
     pub(crate) fn rank(&self, depth: u32) -> u32 {
         self.max_depth.map_or(0, |_| depth.saturating_add(1))
     }
@@ -253,6 +260,12 @@ impl LinkRules {
             Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix)
         );
         outside.then(|| canonical::join(url, "./", &self.canonical).ok()).flatten()
+    }
+
+    /// With `--fold-twins`, the scope root of a seed that has redirected to its twin. Links are then folded onto that.
+    fn moved_root(&self, url: &Url) -> Option<Url> {
+        let origin = self.seed_origins.as_ref()?.of(url)?;
+        (origin.origin() != url.origin()).then(|| canonical::join(url, "./", &self.canonical).ok()).flatten()
     }
 
     /// Whether `work` is the target of a seed's redirect, and its directory would widen `--scope prefix`.
@@ -293,262 +306,6 @@ impl LinkRules {
     }
 }
 
-/// A URL as the source of links: the job's rules, with the scope that the URL inherits from its seed.
-pub(crate) struct Source<'a> {
-    pub rules: &'a LinkRules,
-    pub url: &'a Url,
-    /// `url` as it was requested, which is the base of its links.
-    pub requested: &'a Url,
-    pub task: &'a Task,
-    /// What a rule has added to the request.
-    pub request: &'a Request,
-    pub now_ms: u64,
-    /// The round of the visit.
-    pub round: u64,
-    /// See [`Task::referrer`].
-    root: Option<Url>,
-    root_scope: Option<SeedIndex>,
-}
-
-impl<'a> Source<'a> {
-    pub(crate) fn new(rules: &'a LinkRules, work: &'a LeasedTask, now_ms: u64) -> Self {
-        let LeasedTask { url, task, .. } = work;
-        let root = if task.is_seed() && rules.would_widen_prefix(work) {
-            prefix::below(url)
-        } else if task.is_seed() {
-            rules.own_root(url)
-        } else {
-            task.scope_root().and_then(|root| Url::parse(root).ok())
-        };
-        let root_scope = root.as_ref().map(|root| {
-            let seeds: Vec<Url> = www_twin(root).into_iter().chain([root.clone()]).collect();
-            SeedIndex::new(rules.scope_kind, &seeds)
-        });
-        Self { rules, url, requested: url, task, request: &PLAIN, now_ms, round: 0, root, root_scope }
-    }
-
-    /// Sets the round of the visit, the URL's other spelling if that was requested, and the request.
-    pub(crate) fn visited(self, round: u64, written: Option<&'a Url>, request: &'a Request) -> Self {
-        Self { round, request, requested: written.unwrap_or(self.url), ..self }
-    }
-
-    /// The frontier message of a task for `url`, deduplicated by `fingerprint` and requested as `written`.
-    pub(crate) fn message(
-        &self,
-        url: &Url,
-        written: Option<&Url>,
-        task: &Task,
-        fingerprint: u128,
-    ) -> NewMessage {
-        self.message_with(url, written, task, &PLAIN, fingerprint)
-    }
-
-    /// The same for any request.
-    pub(crate) fn message_with(
-        &self,
-        url: &Url,
-        written: Option<&Url>,
-        task: &Task,
-        request: &Request,
-        fingerprint: u128,
-    ) -> NewMessage {
-        let spelling =
-            written.filter(|_| self.rules.has_rounds).and_then(|written| task::spelling(written, url));
-        detailed_message(url, &Details::new(spelling, request), task, fingerprint)
-    }
-
-    /// Marks the message of a redirect's target, which is revisited only when a redirect leads there again. `subject`: the URL
-    /// that it is another request for.
-    pub(crate) fn dependent(&self, message: NewMessage, subject: Option<u128>) -> NewMessage {
-        if !self.rules.has_rounds {
-            return message;
-        }
-        let (subject, rank) = (subject.map(Into::into), self.rules.rank(self.task.depth));
-        let hints = Recurring {
-            dependent: true,
-            round: self.round,
-            subject,
-            rank,
-            ..Recurring::wrap(&message.payload)
-        };
-        NewMessage { payload: hints.to_payload(), ..message }
-    }
-
-    /// Whether a link from here to a canonical URL is in scope.
-    pub(crate) fn scope(&self, url: &Url) -> Verdict {
-        self.rules.scope.check_with(url, self.root_scope.as_ref())
-    }
-
-    /// Classifies the absolute URL `link`, to be fetched at `depth`.
-    ///
-    /// Most links are already canonical and known, so the fast path does not parse them. `lastmod` comes from a sitemap.
-    pub(crate) fn link(&self, link: &str, depth: u32, kind: TaskKind, lastmod: Option<&str>) -> LinkVerdict {
-        self.classify(link, depth, kind, lastmod, false)
-    }
-
-    /// The same for a resource of this page, to which the prefix and `--include` do not apply.
-    pub(crate) fn asset(&self, link: &str) -> LinkVerdict {
-        self.classify(link, self.task.depth.saturating_add(1), TaskKind::Page, None, true)
-    }
-
-    /// Why a link is skipped that the page may not follow because of `reason`. `None` if that costs nothing, as far as this node
-    /// knows.
-    pub(crate) fn withheld(&self, link: &str, reason: SkipReason) -> Option<SkipReason> {
-        let (known, as_written) = (&self.rules.known, self.rules.fingerprint(link));
-        if known.contains(as_written) {
-            return None;
-        }
-        // Every page repeats the site's navigation, which need not be parsed each time.
-        let entry = known::entry(as_written, SkipReason::FollowOnly as u32);
-        let cacheable = self.root.is_none();
-        if cacheable && self.rules.foreign.contains(entry) {
-            return Some(reason);
-        }
-        match self.admit(link, as_written, true, false) {
-            Ok(url) if url.as_str() == link => {
-                if cacheable {
-                    self.rules.foreign.insert(entry);
-                }
-                Some(reason)
-            }
-            Ok(url) => (!known.contains(self.rules.fingerprint(url.as_str()))).then_some(reason),
-            Err(other) => other,
-        }
-    }
-
-    /// The canonical form of a link that may be followed. The error has no reason if it is not an HTTP URL.
-    fn admit(
-        &self,
-        link: &str,
-        as_written: u128,
-        is_page: bool,
-        is_asset: bool,
-    ) -> Result<Url, Option<SkipReason>> {
-        let rules = self.rules;
-        let cacheable = is_page && !is_asset && self.root.is_none();
-        let entry = |reason: SkipReason| known::entry(as_written, reason as u32);
-        if cacheable
-            && let Some(reason) = rules.foreign_reasons.iter().find(|it| rules.foreign.contains(entry(**it)))
-        {
-            return Err(Some(*reason));
-        }
-        let url = rules.parse(link).map_err(|error| {
-            matches!(error, CanonicalError::TooLong { .. }).then_some(SkipReason::TooLong)
-        })?;
-        crate::observe::saw_url(&url);
-        let skipped = match self.scope(&url) {
-            Verdict::In => None,
-            Verdict::Out(reason @ (OutReason::Excluded | OutReason::Scheme)) => Some(skip_reason(reason)),
-            Verdict::Out(_) if is_asset && rules.scope.is_excluded(&url) => Some(SkipReason::Exclude),
-            Verdict::Out(OutReason::Prefix | OutReason::NotIncluded) if is_asset => None,
-            Verdict::Out(_) if is_asset => (!rules.is_on_assets_host(&url)).then_some(SkipReason::AssetsHost),
-            // A site may keep its sitemaps anywhere, under any name.
-            Verdict::Out(reason) => is_page.then(|| skip_reason(reason)),
-        };
-        if let Some(reason) = skipped {
-            if cacheable {
-                rules.foreign.insert(entry(reason));
-            }
-            return Err(skipped);
-        }
-        Ok(rules.hsts.upgrade(url, self.now_ms))
-    }
-
-    fn classify(
-        &self,
-        link: &str,
-        depth: u32,
-        kind: TaskKind,
-        lastmod: Option<&str>,
-        is_asset: bool,
-    ) -> LinkVerdict {
-        let rules = self.rules;
-        // The frontier must hear of a link once for each rank, and of every time of change.
-        let rank = if rules.has_rounds { rules.rank(depth) } else { 0 };
-        let lastmod = lastmod.filter(|_| (rules.uses_lastmod || rules.reports_lastmod) && rules.has_rounds);
-        let modified_ms = lastmod.and_then(|text| modified_ms(text, self.now_ms)).unwrap_or(0);
-        let is_known =
-            |fingerprint| modified_ms == 0 && rules.known.contains(known::entry(fingerprint, rank));
-        let as_written = rules.fingerprint(link);
-        if is_known(as_written) {
-            return LinkVerdict::Known(as_written);
-        }
-        let url = match self.admit(link, as_written, kind == TaskKind::Page, is_asset) {
-            Ok(url) => url,
-            Err(reason) => return reason.map_or(LinkVerdict::Unusable, LinkVerdict::Skipped),
-        };
-        let identity = rules.fingerprint(url.as_str());
-        if identity != as_written && is_known(identity) {
-            return LinkVerdict::Known(identity);
-        }
-        let written = (identity != as_written).then(|| Url::parse(link).ok()).flatten();
-        if let Some(reason) = rules.action(written.as_ref().unwrap_or(&url)) {
-            return LinkVerdict::Skipped(reason);
-        }
-        let referrer = Some(Task::referrer_of(&self.task.url, self.root.as_ref()));
-        let task = Task { kind, referrer, ..Task::page(url.as_str().to_owned(), depth) };
-        let mut message = self.message(&url, written.as_ref(), &task, identity);
-        if self.task.kind == TaskKind::Page
-            && rules.traps.as_ref().is_some_and(|traps| traps.should_wait(self.url, &url))
-        {
-            message.priority = 0;
-        }
-        // A seed's links are queued before the sitemap is read, and only a wrapped message can take its date then.
-        let awaits_date =
-            rules.reports_lastmod && rules.sitemaps && self.task.is_seed() && self.root.is_none();
-        if rank > 0 || modified_ms > 0 || awaits_date {
-            message.payload = Recurring {
-                rank,
-                modified_ms,
-                reports_modified: rules.reports_lastmod && modified_ms > 0,
-                ..Recurring::wrap(&message.payload)
-            }
-            .to_payload();
-        }
-        LinkVerdict::New(message)
-    }
-
-    /// The messages for the sitemaps named by the robots.txt of this URL's host.
-    pub(crate) fn robots_sitemaps(&self, sitemaps: Vec<Url>) -> Vec<NewMessage> {
-        let rules = self.rules;
-        // A host that only stores one of our sitemaps has others that are not ours.
-        if !rules.sitemaps
-            || matches!(self.scope(self.url), Verdict::Out(OutReason::Host | OutReason::Domain))
-        {
-            return Vec::new();
-        }
-        let referrer = self
-            .root
-            .as_ref()
-            .map(|root| Task::referrer_of(&format!("{}/robots.txt", host_key(self.url)), Some(root)));
-        let to_message = |written: Url| {
-            let url = canonical::canonicalize(written.clone(), &rules.canonical).ok()?;
-            let kind = TaskKind::Sitemap { nesting: 0 };
-            let task = Task { kind, referrer: referrer.clone(), ..Task::page(url.to_string(), 0) };
-            Some(self.message(&url, Some(&written), &task, rules.fingerprint(url.as_str())))
-        };
-        sitemaps.into_iter().filter_map(to_message).collect()
-    }
-}
-
-/// The time of a sitemap's or feed's entry, unless it is unreadable or more than a day ahead.
-fn modified_ms(text: &str, now_ms: u64) -> Option<u64> {
-    let text = text.trim();
-    let date = || {
-        NaiveDate::parse_from_str(text.get(..10)?, "%F")
-            .ok()
-            .map(|day| day.and_time(NaiveTime::MIN).and_utc())
-    };
-    let time = DateTime::parse_from_rfc3339(text)
-        .or_else(|_| DateTime::parse_from_str(text, "%FT%R%#z"))
-        .or_else(|_| DateTime::parse_from_rfc2822(text));
-    let time =
-        time.map(|time| time.to_utc()).or_else(|_| text.parse().map(|time: NaiveDateTime| time.and_utc()));
-    u64::try_from(time.ok().or_else(date)?.timestamp_millis())
-        .ok()
-        .filter(|ms| *ms <= now_ms.saturating_add(86_400_000))
-}
-
 /// The seed with `www.` added or removed. Most sites treat the two as one and redirect between them.
 pub(crate) fn www_twin(seed: &Url) -> Option<Url> {
     let host = seed.domain()?;
@@ -577,28 +334,5 @@ fn detailed_message(url: &Url, details: &Details, task: &Task, fingerprint: u128
         delay_ms: 0,
         fingerprint: Some(fingerprint),
         payload: task.encode_with(details).into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lastmod_is_read_in_the_forms_that_sites_use() {
-        const HOUR: u64 = 3_600_000;
-        for (text, hours) in [
-            ("1970-01-02", Some(24)),
-            (" 1970-01-02T03:00:00+01:00\n", Some(26)),
-            ("1970-01-02T03:00Z", Some(27)),
-            ("1970-01-02T03:00:00", Some(27)),
-            ("1970-01-02 03:00", Some(24)),
-            ("Fri, 02 Jan 1970 03:00:00 GMT", Some(27)),
-            ("1970-01-04", None),
-            ("1969-01-01", None),
-            ("gesternfrüh", None),
-        ] {
-            assert_eq!(modified_ms(text, 24 * HOUR), hours.map(|hours| hours * HOUR), "{text}");
-        }
     }
 }

@@ -10,6 +10,7 @@ pub mod encoding;
 mod headers;
 mod login;
 mod mirrors;
+pub(crate) mod pins;
 mod proxies;
 pub mod spec;
 #[cfg(test)]
@@ -22,7 +23,11 @@ use dolomedes_options::{host_pattern, redact};
 use http::{HeaderName, HeaderValue};
 use url::Url;
 
-use self::attempts::{Attempts, Withheld};
+use self::{
+    attempts::{Attempts, Withheld},
+    pins::Pins,
+};
+use crate::model::large_body::{StreamedBody, Streaming};
 pub use futures_util::future::BoxFuture;
 
 /// The jar's partition for the crawled sites.
@@ -58,6 +63,10 @@ pub struct Call<'a> {
     pub(crate) pause: Duration,
     /// The round of the visit, if the response becomes a record of a crawl.
     pub(crate) round: Option<u64>,
+    /// Present if a large body need not stay in memory.
+    pub(crate) streaming: Option<Streaming>,
+    /// The cookies that the response may not set.
+    pub(crate) pins: Vec<Pins>,
 }
 
 impl Call<'_> {
@@ -68,6 +77,8 @@ impl Call<'_> {
             body: bytes::Bytes::new(),
             pause: Duration::ZERO,
             round: None,
+            streaming: None,
+            pins: Vec::new(),
             referrer: None,
             is_robots: false,
             proxy: None,
@@ -86,7 +97,14 @@ impl Call<'_> {
                 request.headers.append(name, value.clone());
             }
         }
-        Self { request, body: bytes::Bytes::new(), referrer: None, round: None, ..self.clone() }
+        Self {
+            request,
+            body: bytes::Bytes::new(),
+            referrer: None,
+            round: None,
+            streaming: None,
+            ..self.clone()
+        }
     }
 
     /// Adds the method, headers and body that a rule has built.
@@ -129,6 +147,8 @@ pub struct Reply {
     pub(crate) login_failure: Option<LoginFailure>,
     /// An earlier response to this call showed that the session had ended.
     pub(crate) was_bounced: bool,
+    /// Present if the response holds only the start of its body.
+    pub(crate) streamed: Option<Box<StreamedBody>>,
 }
 
 impl Reply {
@@ -141,6 +161,7 @@ impl Reply {
             cookies_changed: false,
             login_failure: None,
             was_bounced: false,
+            streamed: None,
         }
     }
 
@@ -245,11 +266,16 @@ pub struct Chain {
     pub(crate) named_hosts: Vec<String>,
     /// Each `encoding` with its hosts, because what a body yields depends on them.
     pub(crate) encodings: Vec<String>,
+    /// The same for each step that pins cookies.
+    pub(crate) pins: Vec<String>,
+    /// Whether a program has added a step, which may read whole bodies.
+    pub(crate) has_custom_steps: bool,
 }
 
 impl Chain {
     /// Appends a step for all hosts.
     pub fn push(&mut self, middleware: impl Middleware) {
+        self.has_custom_steps = true;
         self.push_for(&[], middleware);
     }
 

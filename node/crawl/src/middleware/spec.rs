@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use dolomedes_options::{document::read_text, file::check_key, host_pattern, proxy, redact, units};
+use dolomedes_options::{Switch, document::read_text, file::check_key, host_pattern, proxy, redact, units};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -20,6 +20,7 @@ use super::{
     headers::{RefererPolicy, SetHeaders, UserAgents},
     login::{self, Login},
     mirrors::Mirrors,
+    pins::Pins,
     proxies::ProxyPool,
 };
 
@@ -31,7 +32,7 @@ const MAX_COOKIE_FILE: u64 = 512 << 10;
 const MAX_DURATION_MS: u64 = 86_400_000;
 
 /// The keys of a step, each with the keys that tune it.
-const KEYS: [(&str, &[&str]); 14] = [
+const KEYS: [(&str, &[&str]); 16] = [
     ("hosts", &[]),
     ("headers", &[]),
     ("basic-auth", &[]),
@@ -41,6 +42,8 @@ const KEYS: [(&str, &[&str]); 14] = [
     ("encoding", &[]),
     ("cookies-file", &[]),
     ("cookies-text", &[]),
+    ("cookies", &[]),
+    ("pin-cookies", &[]),
     ("login", &[]),
     ("random-delay", &[]),
     ("adaptive-delay", &["adaptive-delay-max"]),
@@ -59,7 +62,25 @@ pub(crate) fn build(steps: &[Value]) -> anyhow::Result<Chain> {
             .and_then(|step| step.add_to(&mut chain))
             .with_context(|| format!("middleware step {number}"))?;
     }
+    refuse_login_without_cookies(steps)?;
     Ok(chain)
+}
+
+fn refuse_login_without_cookies(steps: &[Value]) -> anyhow::Result<()> {
+    let steps: Vec<Step> = steps.iter().flat_map(Step::parse).collect();
+    let mut logins = Vec::new();
+    for step in steps.iter().filter(|step| step.0.contains_key("login")) {
+        logins.extend(step.hosts()?);
+    }
+    for step in &steps {
+        let hosts = step.hosts()?;
+        let has_login = logins.iter().any(|host| hosts.is_empty() || hosts.contains(host));
+        ensure!(
+            !(has_login && step.has_cookies_off()?),
+            "a `login` cannot work with `cookies: off`; name the unwanted cookies with `pin-cookies`"
+        );
+    }
+    Ok(())
 }
 
 /// Replaces `cookies-file` by the file's text, and the source of a password by the password, for a job that other machines run.
@@ -216,9 +237,7 @@ impl Step {
     }
 
     fn add_to(&self, chain: &mut Chain) -> anyhow::Result<()> {
-        let hosts = self.list("hosts", "a host, *.domain, host:port or origin", |text| {
-            host_pattern::normalize(text).ok()
-        })?;
+        let hosts = self.hosts()?;
         let headers = self.headers()?;
         ensure!(
             !hosts.is_empty() || !headers.values().any(HeaderValue::is_sensitive),
@@ -243,6 +262,10 @@ impl Step {
         let inline = self.text("cookies-text")?.map(|text| (text, SystemTime::UNIX_EPOCH));
         if let Some((text, written)) = self.cookie_file()?.or(inline) {
             chain.push_for(&hosts, CookieFile::parse(&text, written).context("in the cookies file")?);
+        }
+        if let Some(pins) = self.pins()? {
+            chain.pins.push(format!("{pins:?} {}", hosts.join(" ")));
+            chain.push_for(&hosts, pins);
         }
         if let Some(settings) = self.0.get("login") {
             ensure!(!hosts.is_empty(), "the login would be tried on every site; name its sites with `hosts`");
@@ -313,6 +336,36 @@ impl Step {
             ensure!(headers.insert(&name, value).is_none(), "it sets the header {name} twice; remove one");
         }
         Ok(headers)
+    }
+
+    fn pins(&self) -> anyhow::Result<Option<Pins>> {
+        let names = self.list(
+            "pin-cookies",
+            "the name of a cookie; give its value with --header 'Cookie: NAME=VALUE'",
+            |name| {
+                let is_name = !name.is_empty() && !name.contains(['=', ';', ',', ' ', '*']);
+                is_name.then(|| name.to_owned())
+            },
+        )?;
+        if self.has_cookies_off()? {
+            ensure!(names.is_empty(), "use only one of `cookies: off` and `pin-cookies`");
+            return Ok(Some(Pins::All));
+        }
+        Ok((!names.is_empty()).then(|| Pins::Named(names.into())))
+    }
+
+    fn has_cookies_off(&self) -> anyhow::Result<bool> {
+        let Some(value) = self.0.get("cookies") else { return Ok(false) };
+        let switch = Switch::try_from(value.clone()).ok().filter(|switch| *switch == Switch::Off);
+        ensure!(
+            switch.is_some(),
+            "`cookies` can only be `off`; to send some, use `cookies-file` or --header"
+        );
+        Ok(true)
+    }
+
+    fn hosts(&self) -> anyhow::Result<Vec<String>> {
+        self.list("hosts", "a host, *.domain, host:port or origin", |text| host_pattern::normalize(text).ok())
     }
 
     /// The text of `cookies-file` and when it was written.

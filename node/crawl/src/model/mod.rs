@@ -6,6 +6,7 @@ pub(crate) mod contents;
 pub(crate) mod error_code;
 pub(crate) mod job;
 pub(crate) mod known;
+pub(crate) mod large_body;
 pub(crate) mod legacy;
 pub(crate) mod memory;
 pub(crate) mod preferences;

@@ -55,7 +55,7 @@ impl Preferences {
         let Switch { parameter, cookie } = switches.pop(host.as_ref())?;
         Some(format!(
             "a link with `{parameter}=` has set the cookie `{cookie}` on {host}, which may change the language, currency or \
-             layout of the pages after it; --exclude '[?&]{parameter}=' --fresh leaves such links out"
+             layout of the pages after it; --middleware '{{pin-cookies: {cookie}}}' --fresh prevents that"
         ))
     }
 }
@@ -64,9 +64,7 @@ fn switch(link: &Url, headers: &HeaderMap) -> Option<Switch> {
     link.query()?;
     for (cookie, value) in preferences(headers) {
         for (parameter, chosen) in link.query_pairs() {
-            let is_plain =
-                parameter.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-            if is_plain && chosen.eq_ignore_ascii_case(value) {
+            if is_plain(&parameter) && chosen.eq_ignore_ascii_case(value) {
                 return Some(Switch { parameter: parameter.into_owned(), cookie: cookie.to_owned() });
             }
         }
@@ -93,7 +91,12 @@ fn preferences(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     // PHP deletes a cookie by setting it to that word.
     lines
         .filter_map(|line| pair(line.split(';').next()?))
-        .filter(|(_, value)| is_word(value) && *value != "deleted")
+        .filter(|(name, value)| is_plain(name) && is_word(value) && *value != "deleted")
+}
+
+/// Whether a name is safe to show in a command.
+fn is_plain(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
 }
 
 fn pair(text: &str) -> Option<(&str, &str)> {

@@ -54,8 +54,7 @@ impl Twins {
         (*repeats == MIN_PAGES).then(|| {
             format!(
                 "{origin} serves the same pages as its twin with or without www or TLS, so the output has duplicates; \
-                 --exclude '^{}/' --fresh leaves it out, with any page that is linked only under that name",
-                regex::escape(origin)
+                 --fold-twins --fresh fetches each page once"
             )
         })
     }

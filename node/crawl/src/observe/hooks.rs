@@ -1,10 +1,13 @@
 //! The hooks on the path of a URL: enqueue, attempt, request, parse, record and write.
 
-use std::time::{Instant, SystemTime};
+use std::{
+    sync::Arc,
+    time::{Instant, SystemTime},
+};
 
 use bytes::Bytes;
 use dolomedes_browser::{Error as BrowserError, Rendered};
-use dolomedes_netproto::fetch::{FetchFailure, Fetched, Fetcher, Request};
+use dolomedes_netproto::fetch::{FetchFailure, Fetched, Fetcher, Overflow, Request};
 use dolomedes_raft::command::{NewMessage, PutStatus};
 use dolomedes_sink::record::PageRecord;
 use dolomedes_telemetry::traces::{self, Span};
@@ -117,12 +120,13 @@ impl Requests {
         Render { job: self.job.as_ref(), span, started: Instant::now() }
     }
 
-    /// [`Fetcher::send`], observed.
+    /// [`Fetcher::send_overflowing`], observed.
     pub(crate) async fn fetch(
         &self,
         fetcher: &Fetcher,
         mut request: Request,
         body: Bytes,
+        overflow: Option<Arc<dyn Overflow>>,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Result<Fetched, FetchFailure> {
         let mut span =
@@ -147,7 +151,7 @@ impl Requests {
             status: "cancelled".into(),
             protocol: "none",
         };
-        let exchange = fetcher.send(request, body, sent).await;
+        let exchange = fetcher.send_overflowing(request, body, overflow, sent).await;
         match &exchange {
             Ok(response) => {
                 measurement.status = response.status.as_str().to_owned().into();

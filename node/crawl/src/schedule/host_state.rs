@@ -39,10 +39,12 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn of(network: &NetworkConfig) -> Self {
         let cookies = network.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cookie"));
+        // A cookie that a site has set before it was pinned has to go too.
+        let cookies = cookies.map(|(_, value)| value).chain(&network.middleware.pins);
         Self {
             agent: xxh3_64(product_token(&network.user_agent).to_ascii_lowercase().as_bytes()),
             cookie: cookies
-                .fold(None, |hash, (_, value)| Some(xxh3_64_with_seed(value.as_bytes(), hash.unwrap_or(0)))),
+                .fold(None, |hash, value| Some(xxh3_64_with_seed(value.as_bytes(), hash.unwrap_or(0)))),
         }
     }
 }

@@ -6,6 +6,7 @@
 mod field;
 mod lines;
 mod reader;
+pub mod sites;
 mod table;
 #[cfg(test)]
 mod tests;

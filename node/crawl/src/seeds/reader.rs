@@ -122,13 +122,13 @@ impl SeedReader {
         Ok(self.scope.clone())
     }
 
-    /// What the user should know if the file has more seeds than [`Self::scope_seeds`] has returned.
+    /// What the user of a job should know if the file has more seeds than [`Self::scope_seeds`] has returned.
     #[doc(hidden)]
     pub fn streaming_notice(&self) -> Option<String> {
         self.scope_full.then(|| {
             format!(
-                "seed file: after the first {} seeds the rest are streamed, so links into their sites from other sites are not \
-                 followed",
+                "seed file: after the first {} seeds the rest are streamed while the job runs; a link into one of their sites \
+                 is followed only if that seed has arrived before",
                 self.scope.len()
             )
         })

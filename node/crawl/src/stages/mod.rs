@@ -10,12 +10,13 @@ pub(crate) mod s6_compare;
 pub mod s7_commit;
 
 use bytes::Bytes;
+use dolomedes_netproto::fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
-use dolomedes_sink::record::{OptionalKeys, PageRecord, UrlOutcome};
+use dolomedes_sink::record::{OptionalKeys, PageRecord, UrlOutcome, blake3_digest};
 
 use crate::{
     links::skips::Skips,
-    model::{error_code::ErrorCode, shortfall::Shortfalls},
+    model::{error_code::ErrorCode, large_body::StreamedBody, shortfall::Shortfalls},
     politeness::FetchResult,
 };
 
@@ -30,9 +31,19 @@ pub(crate) struct Draft {
     pub shortfalls: Shortfalls,
     /// Its error status only says that a listing has no further page.
     pub is_past_end: bool,
+    /// Present if the response holds only the start of its body.
+    pub streamed: Option<Box<StreamedBody>>,
 }
 
 impl Draft {
+    /// The `digest` of the whole body of `response`.
+    pub(crate) fn digest(&self, response: &Fetched) -> String {
+        match &self.streamed {
+            Some(body) => format!("blake3:{}", body.digest().to_hex()),
+            None => blake3_digest(&response.body),
+        }
+    }
+
     /// Whether the server says that the page does not exist.
     pub(crate) fn is_missing(&self) -> bool {
         self.is_past_end || matches!(self.page.status, Some(404 | 410))

@@ -1,16 +1,19 @@
 //! The binary format of a record in the spool.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use dolomedes_machine::command::{
     Completion, Consumer, LeaseRef, MessageId, MessageResult, Outcome, PolitenessUpdate, QueueId,
     rounds::Visit,
 };
-use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use dolomedes_storage::{
+    codec::{DecodeError, Decoder, Encoder},
+    spool::{NewAttachment, SpoolReader},
+};
 use prost::Message as _;
 
-use super::StoredFile;
+use super::{Attachment, LargeBody, StoredFile};
 use crate::totals::Class;
 
 /// A spool record: the output for the sinks, and the data to resubmit its completion after a crash.
@@ -99,6 +102,8 @@ const ITEMS_FORMAT: u8 = 2;
 const VISIT_FORMAT: u8 = 3;
 /// The same without a page.
 const GONE_FORMAT: u8 = 4;
+/// The same with a page whose body is an attachment.
+const LARGE_FORMAT: u8 = 5;
 
 #[derive(prost::Message)]
 struct Extended {
@@ -122,6 +127,8 @@ struct Extended {
     dom: Option<Bytes>,
     #[prost(bytes = "bytes", tag = "9")]
     gone: Bytes,
+    #[prost(message, optional, tag = "10")]
+    large_body: Option<LargeBody>,
 }
 
 /// What a spool record holds besides its [`Envelope`], so that all of it is committed together.
@@ -141,6 +148,17 @@ pub struct Extras {
     pub rendering: Rendering,
     /// Lines of gone.jsonl.
     pub gone: Bytes,
+    /// Present if the bytes of the exchange's body and of `file` are in an attachment.
+    pub large_body: Option<LargeBody>,
+    /// That attachment, until the record is in the spool.
+    pub new_attachment: Option<Arc<NewAttachment>>,
+}
+
+impl Extras {
+    /// The attachment of record `seq`, whose extras these are.
+    pub(crate) fn attachment(&self, spool: &SpoolReader, seq: u64) -> Option<Attachment> {
+        Some(Attachment { body: self.large_body.clone()?, path: spool.attachment(seq) })
+    }
 }
 
 /// What a browser has requested for a page, and made of it.
@@ -175,9 +193,12 @@ pub struct Capture {
 }
 
 impl Capture {
-    /// The capture that archives `exchange`.
-    pub fn of(exchange: &Exchange) -> Self {
-        let digest = <sha1::Sha1 as sha1::Digest>::digest(&exchange.body).to_vec();
+    /// The capture that archives `exchange`, whose body may be a `large` one.
+    pub fn of(exchange: &Exchange, large: Option<&LargeBody>) -> Self {
+        let digest = match large {
+            Some(body) => body.sha1.clone(),
+            None => <sha1::Sha1 as sha1::Digest>::digest(&exchange.body).to_vec(),
+        };
         Self { url: exchange.url.clone(), fetched_at_ms: exchange.fetched_at_ms, digest }
     }
 }
@@ -227,10 +248,11 @@ impl Envelope {
     #[doc(hidden)]
     pub fn encode_with(
         &self,
-        Extras { items, visit, capture, skipped, file, rendering, gone }: Extras,
+        Extras { items, visit, capture, skipped, file, rendering, gone, large_body, .. }: Extras,
     ) -> Vec<u8> {
         let format = match (&visit, &capture, skipped.is_empty() && file.is_none() && rendering.bytes() == 0)
         {
+            _ if large_body.is_some() => LARGE_FORMAT,
             _ if self.line.is_empty() && items.len() + gone.len() > 0 => GONE_FORMAT,
             (None, None, true) if items.is_empty() => return self.encode(),
             (None, None, true) => ITEMS_FORMAT,
@@ -252,6 +274,7 @@ impl Envelope {
             resources,
             dom,
             gone,
+            large_body,
         };
         let mut bytes = Vec::with_capacity(1 + record.encoded_len());
         bytes.push(format);
@@ -265,10 +288,20 @@ impl Envelope {
         use dolomedes_storage::Error;
         const PLACE: &str = "a spool record";
         match bytes.first() {
-            Some(&(ITEMS_FORMAT | VISIT_FORMAT | GONE_FORMAT)) => {
-                let Extended { envelope, items, visit, capture, skipped, file, resources, dom, gone } =
-                    Extended::decode(bytes.slice(1..))
-                        .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
+            Some(&(ITEMS_FORMAT | VISIT_FORMAT | GONE_FORMAT | LARGE_FORMAT)) => {
+                let Extended {
+                    envelope,
+                    items,
+                    visit,
+                    capture,
+                    skipped,
+                    file,
+                    resources,
+                    dom,
+                    gone,
+                    large_body,
+                } = Extended::decode(bytes.slice(1..))
+                    .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
                 let decode = |bytes: &Bytes| {
                     decode_exchange(&mut Decoder::new("spool record", bytes), |part| bytes.slice_ref(part))
                 };
@@ -276,13 +309,23 @@ impl Envelope {
                     Rendering { resources: resources.iter().map(decode).collect::<Result<_, _>>()?, dom };
                 Ok((
                     Self::decode_current(&envelope)?,
-                    Extras { items, visit, capture, skipped, file, rendering, gone },
+                    Extras {
+                        items,
+                        visit,
+                        capture,
+                        skipped,
+                        file,
+                        rendering,
+                        gone,
+                        large_body,
+                        new_attachment: None,
+                    },
                 ))
             }
-            Some(&found) if found > GONE_FORMAT => Err(Error::UnknownFormat {
+            Some(&found) if found > LARGE_FORMAT => Err(Error::UnknownFormat {
                 place: PLACE.into(),
                 found: found.into(),
-                known: GONE_FORMAT.into(),
+                known: LARGE_FORMAT.into(),
             }),
             _ => Ok((Self::decode_current(bytes)?, Extras::default())),
         }
@@ -491,6 +534,6 @@ mod tests {
     #[test]
     fn a_newer_format_is_named() {
         let error = Envelope::decode(&Bytes::from_static(&[9, 1])).unwrap_err();
-        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 4, .. }));
+        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 5, .. }));
     }
 }

@@ -26,7 +26,7 @@ pub struct StoredFile {
     /// Below OUT. Nothing in it comes from the site except a short extension of letters and digits.
     #[prost(string, tag = "1")]
     pub path: String,
-    /// Its content.
+    /// Its content, unless that is the record's [`LargeBody`](super::LargeBody).
     #[prost(bytes = "bytes", tag = "2")]
     pub bytes: Bytes,
 }
@@ -34,12 +34,18 @@ pub struct StoredFile {
 impl StoredFile {
     /// Names a response's body.
     pub fn new(url: &Url, media_type: Option<&str>, bytes: Bytes) -> Self {
-        let digest = blake3::hash(&bytes).to_hex();
+        let path = Self::path_for(url, media_type, blake3::hash(&bytes));
+        Self { path, bytes }
+    }
+
+    /// The path of a body with this `digest`.
+    pub fn path_for(url: &Url, media_type: Option<&str>, digest: blake3::Hash) -> String {
+        let digest = digest.to_hex();
         let known = EXTENSIONS.iter().find(|(known, _)| Some(*known) == media_type).map(|(_, it)| *it);
         let is_plain =
             |text: &&str| (1..=5).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_alphanumeric());
         let extension = known.or_else(|| Some(url.path().rsplit_once('.')?.1).filter(is_plain));
         let extension = extension.map(|it| format!(".{}", it.to_ascii_lowercase())).unwrap_or_default();
-        Self { path: format!("{FILES_DIR}/{}/{digest}{extension}", &digest[..2]), bytes }
+        format!("{FILES_DIR}/{}/{digest}{extension}", &digest[..2])
     }
 }

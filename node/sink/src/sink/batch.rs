@@ -3,7 +3,7 @@
 use std::{borrow::Cow, collections::BTreeMap, ops::RangeInclusive, path::PathBuf};
 
 use bytes::Bytes;
-use dolomedes_storage::spool::SpoolEntry;
+use dolomedes_storage::spool::{SpoolEntry, SpoolReader};
 use serde::Deserialize;
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
     spec::Spec,
     table::{Schema, Source, Table},
 };
-use crate::record::{Capture, Envelope, Extras, Rendering, StoredFile};
+use crate::record::{Attachment, Capture, Envelope, Extras, Rendering, StoredFile};
 
 /// The records of one job on one node.
 #[derive(Clone, Debug)]
@@ -41,6 +41,7 @@ pub(super) struct Record {
     pub rendering: Rendering,
     /// A screenshot, or a download if the sink takes items.
     pub file: Option<StoredFile>,
+    pub attachment: Option<Attachment>,
 }
 
 /// A line that a sink will never accept.
@@ -68,6 +69,7 @@ impl Batch {
     pub(super) fn decode(
         range: RangeInclusive<u64>,
         entries: Vec<SpoolEntry>,
+        spool: &SpoolReader,
         spec: &Spec,
         stream: &Stream,
     ) -> anyhow::Result<Self> {
@@ -76,8 +78,9 @@ impl Batch {
         let mut records = Vec::new();
         let mut removals = Vec::new();
         for entry in entries {
-            let (envelope, Extras { mut items, capture, file, rendering, gone, .. }) =
-                Envelope::decode_with_extras(&entry.body)?;
+            let (envelope, extras) = Envelope::decode_with_extras(&entry.body)?;
+            let attachment = extras.attachment(spool, entry.seq);
+            let Extras { mut items, capture, file, rendering, gone, .. } = extras;
             let page = (spec.pages && !envelope.line.is_empty()).then(|| envelope.line.clone());
             // A record without a page has only `gone` lines.
             if input.columns == Some(Columns::Current) && envelope.line.is_empty() {
@@ -91,6 +94,7 @@ impl Batch {
                 page,
                 capture,
                 rendering,
+                attachment,
                 file: file.filter(|_| spec.items || is_screenshot),
                 items: if spec.items { items } else { Bytes::new() },
             };

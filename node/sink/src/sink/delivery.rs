@@ -16,7 +16,10 @@ use std::{
 use dolomedes_storage::{Error, spool::SpoolReader};
 
 use super::{CommittedOffsets, Result, Sink, SinkError};
-use crate::{record::Envelope, totals::Totals};
+use crate::{
+    record::{Envelope, Payload},
+    totals::Totals,
+};
 
 /// How far verdicts may run ahead of the oldest undecided record. Exceeds the number of small records in a full spool.
 const MAX_AHEAD: u64 = 8 << 20;
@@ -172,6 +175,7 @@ impl Delivery {
             for entry in entries {
                 if self.verdicts.pop_front() == Some(Some(true)) {
                     let (record, extras) = Envelope::decode_with_extras(&entry.body)?;
+                    let attachment = extras.attachment(&self.reader, entry.seq);
                     for sink in &mut self.sinks {
                         if entry.seq <= sink.delivered_upto() {
                             continue;
@@ -180,12 +184,15 @@ impl Delivery {
                             self.unsynced_bytes +=
                                 sink.write_items(&extras.items)? + sink.write_gone(&extras.gone)?;
                         } else {
-                            extras.file.iter().try_for_each(|file| sink.write_file(file))?;
+                            if let Some(file) = &extras.file {
+                                sink.write_file(&file.path, Payload::of(&file.bytes, attachment.as_ref()))?;
+                            }
                             self.unsynced_bytes += sink.write_captured(
                                 entry.seq,
                                 &record,
                                 extras.capture.as_ref(),
                                 &extras.rendering,
+                                attachment.as_ref(),
                             )? + sink.write_items(&extras.items)?
                                 + sink.write_skipped(&extras.skipped)?;
                         }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Result, Sink, output::publish_once};
-use crate::record::{Envelope, StoredFile};
+use crate::record::{Envelope, Payload};
 
 const NAME: &str = "downloads";
 
@@ -34,8 +34,8 @@ impl Sink for Downloads {
         Ok(0)
     }
 
-    fn write_file(&mut self, file: &StoredFile) -> Result<()> {
-        publish_once(&self.out, &file.path, NAME, &file.bytes)
+    fn write_file(&mut self, path: &str, content: Payload<'_>) -> Result<()> {
+        publish_once(&self.out, path, NAME, content)
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {

@@ -72,7 +72,7 @@ pub use table_file::{TableFormat, table_file};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::{
-    record::{Capture, Envelope, Rendering, StoredFile},
+    record::{Attachment, Capture, Envelope, Payload, Rendering},
     totals::Totals,
 };
 
@@ -98,6 +98,7 @@ pub trait Sink: Send {
         record: &Envelope,
         _capture: Option<&Capture>,
         _rendering: &Rendering,
+        _attachment: Option<&Attachment>,
     ) -> Result<u64> {
         self.write(seq, record)
     }
@@ -121,7 +122,7 @@ pub trait Sink: Send {
 
     /// Stores the download of the record just written, durably.
     #[doc(hidden)]
-    fn write_file(&mut self, _file: &StoredFile) -> Result<()> {
+    fn write_file(&mut self, _path: &str, _content: Payload<'_>) -> Result<()> {
         Ok(())
     }
 

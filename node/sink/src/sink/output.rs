@@ -13,6 +13,7 @@ use super::{
     Ledger, LedgerEntry, Result, SinkError, Stamp,
     committed::{Committed, CommittedFile},
 };
+use crate::record::Payload;
 
 /// Bytes collected before they are written.
 const BUFFER: usize = 256 << 10;
@@ -229,14 +230,14 @@ pub(super) fn publish(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Resul
     }
     create_dir(out)?;
     Ledger::record(out, &[LedgerEntry { name: name.to_owned(), stamp: Some(stamp) }])?;
-    write_whole(out, name, sink, bytes)
+    write_whole(out, name, sink, Payload::Inline(bytes))
 }
 
 /// Writes a file that is named after its content, unless it exists. Such a file is never replaced or removed.
-pub(super) fn publish_once(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
+pub(super) fn publish_once(out: &Path, name: &str, sink: &str, content: Payload<'_>) -> Result<()> {
     let path = out.join(name);
-    let Ok(found) = path.metadata() else { return write_whole(out, name, sink, bytes) };
-    if found.len() != bytes.len() as u64 {
+    let Ok(found) = path.metadata() else { return write_whole(out, name, sink, content) };
+    if found.len() != content.len() {
         tracing::warn!(file = %path.display(), "kept a download that has been modified");
     }
     Ok(())
@@ -244,12 +245,17 @@ pub(super) fn publish_once(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> 
 
 /// Writes the file `name` below `out` atomically and durably. It is staged directly in `out` under the name of `sink`,
 /// where a reader of the target directory cannot see it.
-fn write_whole(out: &Path, name: &str, sink: &str, bytes: &[u8]) -> Result<()> {
+fn write_whole(out: &Path, name: &str, sink: &str, content: Payload<'_>) -> Result<()> {
     create_parents(out, name)?;
     let (path, staged) = (out.join(name), out.join(format!(".dolomedes-{sink}")));
     let write = || -> io::Result<()> {
         let mut file = File::create(&staged)?;
-        file.write_all(bytes)?;
+        match content {
+            Payload::Inline(bytes) => file.write_all(bytes)?,
+            Payload::Attached(_) => {
+                io::copy(&mut io::BufReader::with_capacity(BUFFER, content.reader()?), &mut file)?;
+            }
+        }
         file.sync_all()?;
         fs::rename(&staged, &path)
     };

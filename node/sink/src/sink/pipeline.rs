@@ -230,6 +230,7 @@ impl Reader {
                 return Ok(None);
             }
         }
-        Batch::decode(*first..=*next - 1, std::mem::take(entries), &self.spec, &self.stream).map(Some)
+        Batch::decode(*first..=*next - 1, std::mem::take(entries), &self.spool, &self.spec, &self.stream)
+            .map(Some)
     }
 }

@@ -46,26 +46,44 @@ fn a_wiki_gives_its_articles_first_and_the_advised_exclude_loses_none() {
 }
 
 #[test]
-fn a_link_that_sets_the_language_gets_a_warning() {
-    let (_site, mut job) = job_for("/", |request| match request.path.as_str() {
-        "/" => Reply::page("Home", ["/?hl=fr"]),
+fn a_link_that_sets_the_language_gets_a_warning_and_can_be_kept_from_it() {
+    let serve = |request: &Request| match request.path.as_str() {
+        "/" => Reply::page("Home", ["/?hl=fr"]).header("Set-Cookie", "session=a8f3k2m9x7q1"),
         "/?hl=fr" => Reply::page("Accueil", ["/a"]).header("Set-Cookie", "lang=fr; Path=/"),
-        _ => leaf(request),
-    });
+        _ => Reply::html(page(request.header("cookie").unwrap_or_default(), "")),
+    };
+    let (site, mut job) = job_for("/", serve);
     job.add("--header", "Cookie: lang=en");
-    job.complete(DEADLINE).says(&["--exclude '[?&]hl='", "replaced your cookie `lang`"]);
+    job.complete(DEADLINE).says(&["--middleware '{pin-cookies: lang}'", "replaced your cookie `lang`"]);
+
+    for (step, sent) in [("{pin-cookies: lang}", "lang=en; session=a8f3k2m9x7q1"), ("{cookies: off}", "lang=en")] {
+        let finished = job.set("--middleware", step).flag("--fresh").complete(DEADLINE);
+        assert!(!finished.stderr.contains("pin-cookies"), "{}", finished.stderr);
+        assert_eq!(job.records().at(&site.url("a.test", "/a")).text("title"), sent);
+    }
 }
 
 #[test]
-fn a_site_under_two_names_gets_a_warning() {
+fn a_site_under_two_names_gets_a_warning_and_can_be_folded() {
     let site = Site::start();
     for host in ["a.test", "www.a.test"] {
         site.host(host, |request: &Request| match request.path.as_str() {
-            "/" => Reply::page("Home", articles(10).chain([request.origin_of("www.a.test")])),
+            "/" => {
+                let twin = request.origin_of("www.a.test");
+                Reply::page("Home", articles(10).chain([format!("{twin}/only"), twin]))
+            }
+            "/moved" => Reply::redirect(301, &request.origin_of("a.test")),
             _ => leaf(request),
         });
     }
-    Job::new(&site).seed(site.url("a.test", "/")).complete(DEADLINE).says(&["duplicates", "--exclude"]);
+    Job::new(&site).seed(site.url("a.test", "/")).complete(DEADLINE).says(&["duplicates", "--fold-twins"]);
+
+    for (seed, redirects) in [(site.url("a.test", "/"), 0), (site.url("www.a.test", "/moved"), 1)] {
+        let mut job = Job::new(&site);
+        job.seed(seed).flag("--fold-twins").complete(DEADLINE);
+        assert_eq!(job.records().at(&site.url("a.test", "/only")).text("title"), "/only");
+        assert_eq!(job.records().len(), 12 + redirects);
+    }
 }
 
 #[test]

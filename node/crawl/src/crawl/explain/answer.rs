@@ -9,6 +9,7 @@ use dolomedes_raft::{
 use dolomedes_sink::record::{SkipReason, SkippedLink};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use url::Url;
 
 use super::{Evidence, Facts};
 use crate::model::error_code::ErrorCode;
@@ -111,6 +112,9 @@ pub(super) fn compose(
     };
     if !facts.is_known {
         notes.extend(facts.similar.iter().map(|url| format!("the crawl knows the similar URL {url}")));
+    }
+    if facts.is_recrawl && !referrers.is_empty() {
+        notes.push("the links may be from an earlier round, and may since have been removed".into());
     }
     notes.extend(gaps);
     let is_forbidden = facts.disallowed_by.is_some() || !facts.is_known && facts.out_of_scope.is_some();
@@ -253,6 +257,12 @@ fn queued(facts: &Facts, place: &Place, runner: Runner<'_>) -> Verdict {
 }
 
 fn not_linked(facts: &Facts, notes: &mut Vec<String>) -> Verdict {
+    let has_same_path = |url: &str| Url::parse(url).is_ok_and(|url| url.path() == facts.url.path());
+    if facts.folds_twins
+        && let Some(twin) = facts.similar.iter().find(|url| has_same_path(url))
+    {
+        return Verdict::new(State::Skipped, "twin", format!("--fold-twins has replaced it by {twin}"), "");
+    }
     if facts.job_state != QueueState::Finished {
         notes.push("the crawl has not finished, so a page may still link to it".into());
     }

@@ -20,7 +20,7 @@ pub(super) const RECORDS: &str = "pages.jsonl";
 pub struct Evidence {
     /// The latest record, without its content.
     pub(super) record: Option<Value>,
-    /// The first skipped link for each reason.
+    /// The last skipped link for each reason, the latest first.
     pub(super) skips: Vec<SkippedLink<'static>>,
     /// What could not be searched.
     pub gaps: Vec<String>,
@@ -53,7 +53,7 @@ impl Evidence {
     /// Adds what another node has found.
     pub fn merge(&mut self, other: Self) {
         other.record.into_iter().for_each(|record| self.add_record(record));
-        other.skips.into_iter().for_each(|skip| self.add_skip(skip));
+        other.skips.into_iter().rev().for_each(|skip| self.add_skip(skip));
         self.gaps.extend(other.gaps);
     }
 
@@ -68,9 +68,8 @@ impl Evidence {
     }
 
     fn add_skip(&mut self, skip: SkippedLink<'static>) {
-        if self.skips.iter().all(|known| known.reason != skip.reason) {
-            self.skips.push(skip);
-        }
+        self.skips.retain(|known| known.reason != skip.reason);
+        self.skips.insert(0, skip);
     }
 }
 

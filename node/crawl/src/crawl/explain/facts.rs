@@ -44,6 +44,9 @@ pub struct Facts {
     /// Known URLs that differ in the scheme, `www.` or a trailing slash.
     pub(super) similar: Vec<String>,
     pub(super) assets: bool,
+    pub(super) folds_twins: bool,
+    /// Whether the crawl has had more than one round.
+    pub(super) is_recrawl: bool,
 }
 
 struct Lookup<'a> {
@@ -101,6 +104,8 @@ impl Facts {
             out_of_scope,
             similar,
             assets: spec.assets,
+            folds_twins: spec.fold_twins,
+            is_recrawl: state.rounds(queue)?.is_some_and(|rounds| rounds.round > 0),
             url,
         })
     }

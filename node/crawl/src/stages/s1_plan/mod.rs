@@ -281,7 +281,13 @@ fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
     let mut hash = xxh3_64(options.to_string().as_bytes());
     // A page that was read without the guard is read again, for the markup of its links.
     hash ^= u64::from(crate::credentials::are_in_crawl(config)) << 63;
-    for text in run.follow_actions.patterns().iter().chain(&network.middleware.encodings) {
+    for text in run
+        .follow_actions
+        .patterns()
+        .iter()
+        .chain(&network.middleware.encodings)
+        .chain(&network.middleware.pins)
+    {
         hash = xxh3_64_with_seed(text.as_bytes(), hash);
     }
     match config.render.is_enabled {

@@ -1,5 +1,6 @@
 //! The raw request and response for a WARC file. A core.
 
+use bytes::Bytes;
 use dolomedes_netproto::fetch::{Cut, Fetched};
 use dolomedes_sink::record::{Exchange, Truncated};
 
@@ -41,4 +42,22 @@ pub(crate) fn exchange(
         via: None,
         depth: 0,
     })
+}
+
+/// Makes `response` that of a body which is archived without its content codings, apart from the exchange. As in Common Crawl's
+/// files, the headers that no longer fit are renamed.
+pub(crate) fn detach_body(response: &mut Fetched) {
+    let (Some(wire), Some(head)) = (&mut response.wire, &mut response.response_head) else { return };
+    *wire = Bytes::new();
+    if response.encodings.is_empty() {
+        return;
+    }
+    let mut renamed = Vec::new();
+    for line in head.split_inclusive(|byte| *byte == b'\n') {
+        if line.starts_with(b"content-encoding:") || line.starts_with(b"content-length:") {
+            renamed.extend_from_slice(b"x-crawler-");
+        }
+        renamed.extend_from_slice(line);
+    }
+    *head = renamed.into();
 }

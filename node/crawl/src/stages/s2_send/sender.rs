@@ -1,6 +1,6 @@
 //! The end of the middleware chain: adds credentials and cookies, and sends through the fetcher of the chosen proxy.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use dolomedes_netproto::fetch::{
     ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions,
@@ -15,6 +15,7 @@ use super::request::Requester;
 use crate::{
     credentials::merge_cookies,
     middleware::{BoxFuture, Call, Reply, SITE_COOKIES, Transport, attempts::Attempts},
+    model::large_body::Receiver,
 };
 
 /// The jar's partition for mirrors.
@@ -117,7 +118,17 @@ impl Sender<'_> {
             Ok(fetcher) => fetcher,
             Err(error) => return Reply::unsent(FailureKind::InvalidRequest, error.to_string()),
         };
-        let result = self.requester.telemetry.fetch(&fetcher, request, call.body, self.sent).await;
+        let receiver = call.streaming.map(|streaming| Arc::new(Receiver::new(url.clone(), streaming)));
+        let overflow = receiver.clone().map(|receiver| receiver as _);
+        let mut result =
+            self.requester.telemetry.fetch(&fetcher, request, call.body, overflow, self.sent).await;
+        let mut streamed = None;
+        if let Ok(response) = &mut result {
+            streamed = receiver.and_then(|receiver| receiver.body().take());
+            for pins in &call.pins {
+                pins.apply(&mut response.headers);
+            }
+        }
         let cookies_changed = !call.is_anonymous
             && result.as_ref().is_ok_and(|response| cookies.store(jar, &url, &response.headers));
         if let Some(site) = cookies.take_first_eviction() {
@@ -126,7 +137,7 @@ impl Sender<'_> {
                  lost, give fewer cookies. Further sites are not reported"
             ));
         }
-        Reply { cookies_changed, ..Reply::new(result) }
+        Reply { cookies_changed, streamed, ..Reply::new(result) }
     }
 }
 

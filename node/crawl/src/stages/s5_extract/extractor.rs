@@ -95,6 +95,13 @@ impl Extractor {
         self.content.is_some() && !self.compares_text
     }
 
+    /// Whether it may read the body of this visit.
+    pub(crate) fn may_read(&self, plan: &Plan<'_>) -> bool {
+        self.content.is_some()
+            || self.metadata
+            || self.current().is_some_and(|it| !it.rules.meant_for(&plan.work.url, plan.request()).is_empty())
+    }
+
     /// Extracts from a successful response under one version of the rules. Without one, the items in `with` are gone.
     pub(crate) async fn extract(
         &self,

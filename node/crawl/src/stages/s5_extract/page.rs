@@ -19,7 +19,7 @@ use dolomedes_document::{
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Follow, Planned, RuleSet, UNDECODABLE};
-use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason, blake3_digest};
+use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason};
 use http::{HeaderMap, header};
 use url::Url;
 
@@ -92,6 +92,7 @@ pub(crate) fn parse_response(
 ) -> Parsed {
     let Source { rules, requested: url, task, .. } = *source;
     let Fetched { headers, body, .. } = response;
+    draft.page.digest = Some(draft.digest(response));
     let mut basket = LinkCollector {
         follow,
         followed_by_rules: follow
@@ -236,7 +237,6 @@ impl LinkCollector<'_> {
         self.record.content_type = content_type.map(|parsed| parsed.essence.clone());
         self.record.etag = text(header::ETAG);
         self.record.last_modified = text(header::LAST_MODIFIED);
-        self.record.digest = Some(blake3_digest(&response.body));
     }
 
     fn note(&mut self, note: impl FnOnce() -> String) {

@@ -21,7 +21,7 @@ use dolomedes_raft::{
     },
     machine::limits::PAYLOAD_BYTES,
 };
-use dolomedes_sink::record::{Capture, Exchange, PageRecord, UrlOutcome};
+use dolomedes_sink::record::{Capture, Exchange, LargeBody, PageRecord, UrlOutcome};
 use prost::Message as _;
 
 use self::{ends::Ends, reading::Reading};
@@ -138,7 +138,7 @@ impl Comparer {
         inventory: Option<Inventory>,
         Reading { mut body, listing, mut missed, .. }: Reading,
         links: &Links,
-        exchange: Option<&Exchange>,
+        archived: Option<(&Exchange, Option<&LargeBody>)>,
         draft: &mut Draft,
     ) -> Compared {
         let mut memory = std::mem::take(&mut plan.memory);
@@ -147,7 +147,7 @@ impl Comparer {
         let mut unchanged_since = None;
         match (&mut found, &mut memory.body) {
             (Some(Found::Body(new)), last) if new.etag.is_some() || new.last_modified.is_some() => {
-                new.capture = exchange.map(Capture::of);
+                new.capture = archived.map(|(exchange, large)| Capture::of(exchange, large));
                 new.shortfalls = draft.shortfalls.at(&draft.page.url, false);
                 self.review_download(plan, new, last.as_ref(), draft);
             }

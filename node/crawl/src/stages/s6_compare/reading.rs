@@ -2,12 +2,12 @@
 
 use dolomedes_items::{Missed, Output, RuleVersion};
 use dolomedes_netproto::fetch::Fetched;
-use dolomedes_sink::record::{PageRecord, blake3_digest};
+use dolomedes_sink::record::PageRecord;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     model::memory::Body,
-    stages::{s1_plan::Plan, s5_extract::listings::Listing},
+    stages::{Draft, s1_plan::Plan, s5_extract::listings::Listing},
 };
 
 const ROBOTS_TAG: &str = "x-robots-tag";
@@ -25,10 +25,15 @@ pub(crate) struct Reading {
 }
 
 /// Whether the last visit has done all that there is to do with this body.
-pub(crate) fn is_processed(plan: &Plan<'_>, rules: Option<&RuleVersion>, response: &Fetched) -> bool {
+pub(crate) fn is_processed(
+    plan: &Plan<'_>,
+    rules: Option<&RuleVersion>,
+    response: &Fetched,
+    draft: &Draft,
+) -> bool {
     let Some(last) = plan.processed(rules) else { return false };
     (last.context.is_none() || last.headers == headers_hash(response))
-        && Body::parse_digest(&blake3_digest(&response.body)).as_ref() == Some(&last.digest)
+        && Body::parse_digest(&draft.digest(response)).as_ref() == Some(&last.digest)
 }
 
 /// The memory of a body, without its items.

@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use dolomedes_items::Held;
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::redact;
@@ -155,7 +156,9 @@ impl Downloads {
         let file = recent.map_or_else(|| file_of(plan, response, draft), Ok);
         match &file {
             Ok(file) => {
-                self.remember(plan, file);
+                if draft.streamed.is_none() {
+                    self.remember(plan, file);
+                }
                 draft.optional.file = Some(file.path.clone());
                 item.settle_file(Ok(file.path.clone()));
             }
@@ -179,11 +182,15 @@ fn file_of(plan: &Plan<'_>, response: Option<&Fetched>, draft: &mut Draft) -> Re
     let cause = match response {
         _ if draft.page.truncated => "it is incomplete or larger than --max-body",
         Some(response) if response.status.is_success() => {
-            return Ok(StoredFile::new(
-                &plan.work.url,
-                draft.page.content_type.as_deref(),
-                response.body.clone(),
-            ));
+            let url = &plan.work.url;
+            let media_type = draft.page.content_type.as_deref();
+            return Ok(match &draft.streamed {
+                Some(body) => StoredFile {
+                    path: StoredFile::path_for(url, media_type, body.digest()),
+                    bytes: Bytes::new(),
+                },
+                None => StoredFile::new(url, media_type, response.body.clone()),
+            });
         }
         _ => "it redirects out of scope; allow the target with --assets-host",
     };

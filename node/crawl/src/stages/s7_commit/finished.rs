@@ -11,6 +11,7 @@ use dolomedes_sink::{
     record::{Envelope, Exchange, Extras},
     totals::Class,
 };
+use dolomedes_storage::spool::Spool;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
@@ -63,6 +64,13 @@ impl SpoolRecord {
     /// The bytes to append. This copies the body, so the pipeline leaves it to the thread that writes the spool.
     pub fn encode(self) -> Vec<u8> {
         self.envelope.encode_with(self.extras)
+    }
+
+    pub(super) fn append_to(self, spool: &mut Spool) -> dolomedes_storage::Result<()> {
+        if let Some(file) = &self.extras.new_attachment {
+            spool.attach(file)?;
+        }
+        spool.append(&self.encode()).map(drop)
     }
 
     pub(super) fn visit(&self) -> Option<Visit> {

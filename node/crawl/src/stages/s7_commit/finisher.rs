@@ -89,7 +89,9 @@ impl Finisher {
         let write = move || {
             let _spans: Vec<_> =
                 records.iter().filter_map(|record| observe::write_span(record.trace_id)).collect();
-            spool.append_batch(records.into_iter().map(SpoolRecord::encode))?;
+            for record in records {
+                record.append_to(&mut spool)?;
+            }
             spool.sync()?;
             anyhow::Ok(Event::Synced(spool))
         };

@@ -1,9 +1,20 @@
 //! The AddSeeds call, as run by the leader of the job's group.
 
-use std::collections::{BTreeMap, HashSet};
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
 
 use anyhow::ensure;
-use dolomedes_crawl::{config::resolve, seeds};
+use dolomedes_crawl::{
+    config::resolve,
+    crawl::{Frontier, Shared},
+    seeds::{
+        self,
+        sites::{self, SiteHasher},
+    },
+};
+use dolomedes_document::url::canonical;
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::redact;
 use dolomedes_raft::{
@@ -31,6 +42,7 @@ use crate::{
 const MAX_SEEDS: usize = PUT_MESSAGES;
 /// Bytes of messages per command.
 const PUT_BYTES: usize = 256 << 10;
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn add(
     service: &JobService,
@@ -62,9 +74,21 @@ pub(super) async fn add(
     }
 
     let total = seeds.len();
-    let (messages, rejected) = tokio::task::spawn_blocking(move || messages(&spec, &seeds, as_written))
+    let prepare = move || (messages(&spec, &seeds, as_written), new_sites(&spec, &seeds));
+    let ((messages, rejected), new_sites) =
+        tokio::task::spawn_blocking(prepare).await.map_err(|error| Status::internal(error.to_string()))?;
+    let frontier = Frontier::Cluster(Shared {
+        node: service.api.node.clone(),
+        group: group.number(),
+        name: info.name.clone(),
+        closing: Default::default(),
+        shard: None,
+        hosts: None,
+    });
+    tokio::time::timeout(STORE_TIMEOUT, sites::store(&frontier, &name, new_sites))
         .await
-        .map_err(|error| Status::internal(error.to_string()))?;
+        .map_err(|_| Status::unavailable("the cluster has no leader; try again"))?
+        .map_err(|error| Status::unavailable(format!("{error:#}")))?;
     let added = match info.is_head() {
         true => put_in_shards(node, &group, &info.name, messages, created).await?,
         false => put(node, (group.number(), info.id), messages, created).await?,
@@ -153,6 +177,22 @@ fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>,
         }
     }
     (messages, rejected)
+}
+
+/// The sites of those seeds that are not stored with the job.
+fn new_sites(spec: &Spec, urls: &[String]) -> Vec<u64> {
+    let options = &spec.options;
+    let Some(hasher) = SiteHasher::new(options.scope.unwrap_or_default(), options.max_depth, spec.hash_seed)
+    else {
+        return Vec::new();
+    };
+    let rules = spec.canonical_rules();
+    let site = |text: &String| {
+        let seed = canonical::canonicalize(resolve::seed(text).ok()?, &rules).ok()?;
+        Some(hasher.of_seed(&seed))
+    };
+    let stored: HashSet<u64> = spec.seeds.iter().filter_map(site).collect();
+    urls.iter().filter_map(site).filter(|site| !stored.contains(site)).collect()
 }
 
 fn take_batch(messages: &mut Vec<NewMessage>) -> Vec<NewMessage> {

@@ -25,7 +25,7 @@ use crate::{
         Block, Disk, Entry, LOG, OUT,
         log::{LOG_LENGTH, Point, SKIP_LOG, State},
     },
-    record::{Envelope, StoredFile},
+    record::{Envelope, Payload, read_block},
 };
 
 const BLOCK_BYTES: usize = 1 << 20;
@@ -143,10 +143,12 @@ impl Sink for Checksums {
     }
 
     /// A download that exists is not written again, so its checksums come from the response.
-    fn write_file(&mut self, file: &StoredFile) -> Result<()> {
-        let name = format!("{OUT}{}", file.path);
-        for at in (0..file.bytes.len().max(1)).step_by(BLOCK_BYTES) {
-            let block = Block::of(&name, at as u64, &file.bytes[at..file.bytes.len().min(at + BLOCK_BYTES)]);
+    fn write_file(&mut self, path: &str, content: Payload<'_>) -> Result<()> {
+        let name = format!("{OUT}{path}");
+        let failed = |source| SinkError::io("compute the checksums of", &name, source);
+        let mut input = content.reader().map_err(failed)?;
+        for at in (0..content.len().max(1)).step_by(BLOCK_BYTES) {
+            let block = Block::of(&name, at, &read_block(&mut input, BLOCK_BYTES).map_err(failed)?);
             self.lock().downloads.push(block);
         }
         Ok(())

@@ -2,9 +2,13 @@
 
 #![expect(clippy::disallowed_methods, reason = "objects named by the stream's id or their content")]
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    io::{Read, Seek as _},
+    sync::Arc,
+    time::Duration,
+};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use async_trait::async_trait;
 use dolomedes_options::JobOptions;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -21,9 +25,15 @@ use crate::sink::{
     table::Schema,
     warc,
 };
-use crate::{record::StoredFile, s3::SOURCES};
+use crate::{
+    record::{Payload, StoredFile, read_block},
+    s3::SOURCES,
+};
 
 const PARALLEL_FILES: usize = 8;
+/// The size of a part of a large object, and the most parts that S3 takes.
+const MIN_PART_BYTES: u64 = 8 << 20;
+const MAX_PARTS: u64 = 10_000;
 const PROBE: &str = ".dolomedes-check";
 
 pub(super) const KIND: Kind = Kind {
@@ -133,7 +143,51 @@ impl S3 {
     }
 
     async fn put_all(&self, name: &str, bytes: bytes::Bytes) -> anyhow::Result<()> {
-        let Err(error) = self.store.put(&self.path(name)?, bytes.into()).await else { return Ok(()) };
+        self.store.put(&self.path(name)?, bytes.into()).await.map(drop).map_err(|error| self.explain(error))
+    }
+
+    /// Uploads the `length` bytes of `input`, of which only a part is in memory at a time.
+    async fn put_in_parts(&self, name: &str, mut input: impl Read + Send, length: u64) -> anyhow::Result<()> {
+        let size = usize::try_from(length.div_ceil(MAX_PARTS).max(MIN_PART_BYTES))?;
+        let failed = |error| self.explain(error);
+        let mut upload = self.store.put_multipart(&self.path(name)?).await.map_err(failed)?;
+        let sent = async {
+            loop {
+                let part = read_block(&mut input, size)?;
+                if part.is_empty() {
+                    return upload.complete().await.map(drop).map_err(failed);
+                }
+                upload.put_part(part.into()).await.map_err(failed)?;
+            }
+        };
+        let result = sent.await;
+        if result.is_err() {
+            // A lifecycle rule of the bucket removes what this cannot.
+            let _ = upload.abort().await;
+        }
+        result
+    }
+
+    async fn put_archive(&self, batch: &Batch) -> anyhow::Result<()> {
+        let file_name = format!("{}.warc.gz", batch.name);
+        let name = format!("warc/{file_name}");
+        let attachment = batch.records.iter().find_map(|record| record.attachment.as_ref());
+        let index;
+        if let Some(spool) = attachment.and_then(|attachment| attachment.path.parent()) {
+            let mut file = tempfile::tempfile_in(spool).context("cannot create a temporary file")?;
+            index = warc::whole::encode(&file_name, &batch.records, &mut file)?;
+            let length = file.stream_position()?;
+            file.rewind()?;
+            self.put_in_parts(&name, file, length).await?;
+        } else {
+            let mut archive = Vec::new();
+            index = warc::whole::encode(&file_name, &batch.records, &mut archive)?;
+            self.put(&name, archive).await?;
+        }
+        self.put(&format!("warc/{}.cdxj", batch.name), index).await
+    }
+
+    fn explain(&self, error: Error) -> anyhow::Error {
         let answer = Answer::of(&error.to_string());
         let remedy = match error {
             _ if answer.as_ref().is_some_and(|it| it.code == "RequestTimeTooSkewed") => {
@@ -148,11 +202,11 @@ impl S3 {
             _ if answer.as_ref().is_some_and(|it| it.is_refusal) => {
                 "check the bucket's settings and the AWS_* variables".to_owned()
             }
-            other => return Err(anyhow!("{other}").context(Unreachable)),
+            other => return anyhow!("{other}").context(Unreachable),
         };
         match answer {
-            Some(Answer { code, message, .. }) => bail!("the store answered {code}{message}: {remedy}"),
-            None => bail!(remedy),
+            Some(Answer { code, message, .. }) => anyhow!("the store answered {code}{message}: {remedy}"),
+            None => anyhow!(remedy),
         }
     }
 }
@@ -187,7 +241,15 @@ impl Destination for Uploads {
     async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
         let (s3, name) = (&self.s3, &batch.name);
         // First, so that no item names a file that is not there.
-        let files = futures_util::stream::iter(batch.records.iter().filter_map(|record| record.file.clone()));
+        let mut files = Vec::new();
+        for record in &batch.records {
+            let Some(file) = &record.file else { continue };
+            match record.attachment.as_ref().map(Payload::Attached) {
+                Some(content) => s3.put_in_parts(&file.path, content.reader()?, content.len()).await?,
+                None => files.push(file.clone()),
+            }
+        }
+        let files = futures_util::stream::iter(files);
         let upload = |file: StoredFile| async move { s3.put_all(&file.path, file.bytes).await };
         files.map(Ok).try_for_each_concurrent(PARALLEL_FILES, upload).await?;
         if s3.bucket.jsonl {
@@ -206,9 +268,7 @@ impl Destination for Uploads {
             s3.put(&parquet::file_name(batch, table), parquet::encode(table, &self.catalog)?).await?;
         }
         if s3.bucket.warc {
-            let (archive, index) = warc::whole::encode(&format!("{name}.warc.gz"), &batch.records)?;
-            s3.put(&format!("warc/{name}.warc.gz"), archive).await?;
-            s3.put(&format!("warc/{name}.cdxj"), index).await?;
+            s3.put_archive(batch).await?;
         }
         Ok(Vec::new())
     }

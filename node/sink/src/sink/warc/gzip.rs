@@ -1,9 +1,12 @@
 //! Writes one gzip member (RFC 1952) per WARC record. The compressor is reused, because creating one costs more than
 //! compressing a small record.
 
-use std::io;
+use std::io::{self, Read as _};
 
-use flate2::{Compress, Compression, FlushCompress, Status};
+use flate2::{Compress, Compression, FlushCompress, Status, read::GzEncoder};
+
+use super::record::WarcRecord;
+use crate::record::{Payload, read_block};
 
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// At level 1, shorter records are stored: resetting the compressor clears 128 KiB, to save about 150 bytes.
@@ -13,7 +16,11 @@ const MAX_RETAINED: usize = 4 << 20;
 /// The minimum free space that the compressor is given.
 const MIN_SPARE: usize = 16 << 10;
 
+/// The size of the pieces in which a record with an attachment is passed on.
+const PIECE: usize = 1 << 20;
+
 pub(super) struct Members {
+    level: Compression,
     deflate: Compress,
     /// Whether speed matters more than size.
     fast: bool,
@@ -22,15 +29,39 @@ pub(super) struct Members {
 
 impl Members {
     pub(super) fn new(level: u32) -> Self {
-        Self {
-            deflate: Compress::new(Compression::new(level.min(9)), false),
-            fast: level <= 1,
-            out: Vec::new(),
+        let fast = level <= 1;
+        let level = Compression::new(level.min(9));
+        Self { level, deflate: Compress::new(level, false), fast, out: Vec::new() }
+    }
+
+    /// Passes the member of `record` to `write` and returns its length. `fail` converts an error that is not one of `write`.
+    pub(super) fn write<E>(
+        &mut self,
+        record: &WarcRecord<'_>,
+        fail: impl Fn(io::Error) -> E,
+        mut write: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        let parts = record.parts();
+        let Some(attachment) = record.attachment() else {
+            let member = self.member(&parts).map_err(fail)?;
+            return write(member).map(|()| member.len() as u64);
+        };
+        let [header, head, _, end] = parts;
+        let body = Payload::Attached(attachment).reader().map_err(&fail)?;
+        let mut member = GzEncoder::new(header.chain(head).chain(body).chain(end), self.level);
+        let mut length = 0;
+        loop {
+            let piece = read_block(&mut member, PIECE).map_err(&fail)?;
+            if piece.is_empty() {
+                return Ok(length);
+            }
+            write(&piece)?;
+            length += piece.len() as u64;
         }
     }
 
     /// A member that holds the concatenation of `parts`.
-    pub(super) fn member(&mut self, parts: &[&[u8]]) -> io::Result<&[u8]> {
+    fn member(&mut self, parts: &[&[u8]]) -> io::Result<&[u8]> {
         self.out.clear();
         self.out.shrink_to(MAX_RETAINED);
         self.out.extend_from_slice(&HEADER);

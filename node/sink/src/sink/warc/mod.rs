@@ -12,7 +12,6 @@ pub(super) mod whole;
 use std::path::{Path, PathBuf};
 
 use gzip::Members;
-use record::WarcRecord;
 use seen::SeenPayloads;
 
 use super::{
@@ -20,7 +19,7 @@ use super::{
     committed::{Committed, CommittedFile, CommittedOffsets},
     output::{Output, create_dir, open_out, refuse_foreign, sync_dir},
 };
-use crate::record::{Capture, Envelope, Rendering};
+use crate::record::{Attachment, Capture, Envelope, Rendering};
 
 pub(super) const NAME: &str = "warc";
 const DIR: &str = "warc";
@@ -194,7 +193,7 @@ impl Sink for Warc {
     }
 
     fn write(&mut self, seq: u64, envelope: &Envelope) -> Result<u64> {
-        self.write_captured(seq, envelope, None, &Rendering::default())
+        self.write_captured(seq, envelope, None, &Rendering::default(), None)
     }
 
     fn write_captured(
@@ -203,6 +202,7 @@ impl Sink for Warc {
         envelope: &Envelope,
         capture: Option<&Capture>,
         rendering: &Rendering,
+        attachment: Option<&Attachment>,
     ) -> Result<u64> {
         let Some(exchange) = &envelope.exchange else {
             self.handled = seq;
@@ -218,19 +218,18 @@ impl Sink for Warc {
             |source| SinkError::io("compress a record for", self.out.join(DIR).join(&file_name), source);
         if before == 0 {
             let (id, written) = record::warcinfo(&file_name, exchange, &self.options.info);
-            current.warc.append(self.members.member(&written.parts()).map_err(fail)?)?;
+            self.members.write(&written, fail, |bytes| current.warc.append(bytes))?;
             current.info_id = Some(id);
         }
+        let info_id = current.info_id.as_deref();
         for written in
-            record::fetch(envelope, exchange, capture, rendering, current.info_id.as_deref(), &mut self.seen)
+            record::fetch(envelope, exchange, capture, rendering, attachment, info_id, &mut self.seen)
         {
-            let WarcRecord { entry, .. } = &written;
-            let member = self.members.member(&written.parts()).map_err(fail)?;
-            if let Some(entry) = entry {
-                let line = cdxj::line(entry, current.warc.bytes(), member.len() as u64, &file_name);
-                current.index.append(line.as_bytes())?;
+            let offset = current.warc.bytes();
+            let length = self.members.write(&written, fail, |bytes| current.warc.append(bytes))?;
+            if let Some(entry) = &written.entry {
+                current.index.append(cdxj::line(entry, offset, length, &file_name).as_bytes())?;
             }
-            current.warc.append(member)?;
         }
         self.handled = seq;
         Ok(current.warc.bytes() - before)

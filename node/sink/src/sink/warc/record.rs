@@ -9,7 +9,7 @@ use super::{
     cdxj::{self, Entry},
     seen::{Digest, Original, SeenPayloads},
 };
-use crate::record::{Capture, Envelope, Exchange, Rendering};
+use crate::record::{Attachment, Capture, Envelope, Exchange, Payload, Rendering};
 
 const REVISIT: &str = "http://netpreserve.org/warc/1.1/revisit/identical-payload-digest";
 const NOT_MODIFIED: &str = "http://netpreserve.org/warc/1.1/revisit/server-not-modified";
@@ -26,13 +26,23 @@ pub(super) struct WarcRecord<'a> {
 enum Block<'a> {
     Own(Vec<u8>),
     Shared(&'a [u8], &'a [u8]),
+    Attached(&'a [u8], &'a Attachment),
 }
 
 impl WarcRecord<'_> {
+    /// Its bytes. The [attachment](Self::attachment) belongs before the last part.
     pub(super) fn parts(&self) -> [&[u8]; 4] {
         match &self.block {
             Block::Own(bytes) => [&self.header, bytes, &[], b"\r\n\r\n"],
             Block::Shared(head, body) => [&self.header, head, body, b"\r\n\r\n"],
+            Block::Attached(head, _) => [&self.header, head, &[], b"\r\n\r\n"],
+        }
+    }
+
+    pub(super) fn attachment(&self) -> Option<&Attachment> {
+        match self.block {
+            Block::Attached(_, attachment) => Some(attachment),
+            _ => None,
         }
     }
 }
@@ -54,7 +64,7 @@ pub(super) fn warcinfo(
     let mut header = begin("warcinfo", &id, &rfc3339_ms(first.fetched_at_ms));
     push(&mut header, "WARC-Filename", file_name);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
-    end(&mut header, "application/warc-fields", block.len());
+    end(&mut header, "application/warc-fields", block.len() as u64);
     (id, WarcRecord { header, block: Block::Own(block), entry: None })
 }
 
@@ -65,6 +75,7 @@ pub(super) fn fetch<'a>(
     exchange: &'a Exchange,
     capture: Option<&Capture>,
     rendering: &'a Rendering,
+    attachment: Option<&'a Attachment>,
     info_id: Option<&str>,
     seen: &mut SeenPayloads,
 ) -> Vec<WarcRecord<'a>> {
@@ -87,6 +98,7 @@ pub(super) fn fetch<'a>(
         let (response_id, line) = (id_of("response"), is_page.then_some(&envelope.line));
         let about = CommonHeaders {
             exchange,
+            body: Payload::of(&exchange.body, attachment.filter(|_| is_page)),
             url: escape_url(&exchange.url),
             canonical: line.and_then(|line| canonical_url(line, &exchange.url)),
             request: line.and_then(|line| built_request(line)),
@@ -118,7 +130,7 @@ fn conversion<'a>(about: &CommonHeaders<'a, '_>, id: &str, html: &'a [u8]) -> Wa
     push(&mut header, crate::archive::RENDERING, "output");
     push(&mut header, "WARC-Refers-To", &about.response);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[html])));
-    end(&mut header, "text/html; charset=utf-8", html.len());
+    end(&mut header, "text/html; charset=utf-8", html.len() as u64);
     WarcRecord { header, block: Block::Shared(html, &[]), entry: None }
 }
 
@@ -149,6 +161,7 @@ fn built_request(line: &[u8]) -> Option<String> {
 /// The header values that the records of one fetch share.
 struct CommonHeaders<'a, 'b> {
     exchange: &'a Exchange,
+    body: Payload<'a>,
     url: String,
     canonical: Option<String>,
     request: Option<String>,
@@ -217,9 +230,13 @@ fn response<'a>(
 ) -> WarcRecord<'a> {
     let exchange = about.exchange;
     let own = capture.filter(|it| it.fetched_at_ms == exchange.fetched_at_ms && it.url == exchange.url);
-    let payload = own.and_then(|it| it.digest[..].try_into().ok()).unwrap_or_else(|| sha1(&[&exchange.body]));
+    let known = match about.body {
+        Payload::Inline(_) => own.map(|it| &it.digest),
+        Payload::Attached(attachment) => Some(&attachment.body.sha1),
+    };
+    let payload = known.and_then(|it| it[..].try_into().ok()).unwrap_or_else(|| sha1(&[&exchange.body]));
     // Truncated payloads may differ in their missing part, and deduplicating an empty one saves nothing.
-    let comparable = exchange.truncated.is_none() && !exchange.body.is_empty();
+    let comparable = exchange.truncated.is_none() && about.body.len() > 0;
     let original =
         seen.get(&payload).filter(|it| comparable && (capture.is_none() || *it.url == about.url)).cloned();
     let mut header = about.begin(if original.is_some() { "revisit" } else { "response" }, &about.response);
@@ -227,8 +244,15 @@ fn response<'a>(
     push(&mut header, "WARC-Concurrent-To", request_id);
     let digest = sha1_text(&payload);
     push(&mut header, "WARC-Payload-Digest", &digest);
-    let body: &[u8] = if original.is_some() { &[] } else { &exchange.body };
-    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&exchange.response_head, body])));
+    let body = if original.is_some() { Payload::Inline(&[]) } else { about.body };
+    let block = match body {
+        Payload::Inline(bytes) => {
+            push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&exchange.response_head, bytes])));
+            Block::Shared(&exchange.response_head, bytes)
+        }
+        // The block's digest is optional, and would take another pass over the file.
+        Payload::Attached(attachment) => Block::Attached(&exchange.response_head, attachment),
+    };
     match &original {
         Some(original) => {
             push(&mut header, "WARC-Profile", REVISIT);
@@ -246,7 +270,7 @@ fn response<'a>(
     if let Some(reason) = exchange.truncated {
         push(&mut header, "WARC-Truncated", reason.word());
     }
-    end(&mut header, "application/http; msgtype=response", exchange.response_head.len() + body.len());
+    end(&mut header, "application/http; msgtype=response", exchange.response_head.len() as u64 + body.len());
     let entry = Entry {
         url: about.url.clone(),
         fetched_at_ms: exchange.fetched_at_ms,
@@ -255,7 +279,7 @@ fn response<'a>(
         digest,
         revisit: original.is_some(),
     };
-    WarcRecord { header, block: Block::Shared(&exchange.response_head, body), entry: Some(entry) }
+    WarcRecord { header, block, entry: Some(entry) }
 }
 
 fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
@@ -264,7 +288,7 @@ fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
     about.protocols(&mut header);
     push(&mut header, "WARC-Concurrent-To", &about.response);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[head])));
-    end(&mut header, "application/http; msgtype=request", head.len());
+    end(&mut header, "application/http; msgtype=request", head.len() as u64);
     WarcRecord { header, block: Block::Shared(head, &[]), entry: None }
 }
 
@@ -282,7 +306,7 @@ fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
     let mut header = about.begin("metadata", id);
     push(&mut header, "WARC-Concurrent-To", &about.response);
     push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
-    end(&mut header, "application/warc-fields", block.len());
+    end(&mut header, "application/warc-fields", block.len() as u64);
     WarcRecord { header, block: Block::Own(block), entry: None }
 }
 
@@ -295,7 +319,7 @@ fn begin(kind: &str, id: &str, date: &str) -> Vec<u8> {
     header
 }
 
-fn end(header: &mut Vec<u8>, content_type: &str, length: usize) {
+fn end(header: &mut Vec<u8>, content_type: &str, length: u64) {
     push(header, "Content-Type", content_type);
     push(header, "Content-Length", length.to_string());
     header.extend_from_slice(b"\r\n");

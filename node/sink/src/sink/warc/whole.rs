@@ -1,30 +1,39 @@
-//! A self-contained WARC file in memory, for upload.
+//! A self-contained WARC file, for upload.
+
+use std::{
+    convert::identity,
+    io::{self, Write},
+};
 
 use super::{Members, SeenPayloads, WarcOptions, cdxj, record};
 use crate::sink::batch::Record;
 
-/// The file `name` and its sorted index. Both are empty if no record has an exchange.
-pub(in crate::sink) fn encode(name: &str, records: &[Record]) -> std::io::Result<(Vec<u8>, Vec<u8>)> {
+/// Writes the file `name` and returns its sorted index. Both are empty if no record has an exchange.
+pub(in crate::sink) fn encode(name: &str, records: &[Record], file: &mut impl Write) -> io::Result<Vec<u8>> {
     let options = WarcOptions::default();
-    let (mut members, mut seen) = (Members::new(options.level), SeenPayloads::new(options.seen_bytes));
-    let (mut file, mut index, mut info_id) = (Vec::new(), Vec::new(), None);
-    for Record { envelope, capture, rendering, .. } in records {
+    let mut members = Members::new(options.level);
+    let mut seen = SeenPayloads::new(options.seen_bytes);
+    let mut index = Vec::new();
+    let mut info_id = None;
+    let mut offset = 0;
+    for Record { envelope, capture, rendering, attachment, .. } in records {
         let Some(exchange) = &envelope.exchange else { continue };
         if info_id.is_none() {
             let (id, info) = record::warcinfo(name, exchange, &options.info);
-            file.extend_from_slice(members.member(&info.parts())?);
+            offset += members.write(&info, identity, |bytes| file.write_all(bytes))?;
             info_id = Some(id);
         }
+        let (capture, attachment) = (capture.as_ref(), attachment.as_ref());
         for written in
-            record::fetch(envelope, exchange, capture.as_ref(), rendering, info_id.as_deref(), &mut seen)
+            record::fetch(envelope, exchange, capture, rendering, attachment, info_id.as_deref(), &mut seen)
         {
-            let member = members.member(&written.parts())?;
+            let length = members.write(&written, identity, |bytes| file.write_all(bytes))?;
             if let Some(entry) = &written.entry {
-                index.push(cdxj::line(entry, file.len() as u64, member.len() as u64, name));
+                index.push(cdxj::line(entry, offset, length, name));
             }
-            file.extend_from_slice(member);
+            offset += length;
         }
     }
     index.sort_unstable();
-    Ok((file, index.concat().into_bytes()))
+    Ok(index.concat().into_bytes())
 }

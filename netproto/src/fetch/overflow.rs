@@ -1,0 +1,78 @@
+//! Passes a large body on while it arrives, so that it need not fit in memory.
+
+use std::io;
+
+use bytes::Bytes;
+use http::HeaderMap;
+
+use super::body::BodyReceiver;
+use super::failure::FetchFailure;
+
+/// The decoded size above which a body is offered to an [`Overflow`].
+pub const OVERFLOW_BYTES: u64 = 16 << 20;
+/// How much of such a body stays in [`Fetched::body`](super::Fetched::body).
+pub const OVERFLOW_START_BYTES: usize = 64 << 10;
+/// Bytes that are collected for one write.
+const WRITE_BYTES: u64 = 512 << 10;
+
+/// Takes the decoded body of one successful response. See [`Fetcher::send_overflowing`](super::Fetcher::send_overflowing).
+pub trait Overflow: Send + Sync {
+    /// Whether it takes the body that begins with `start`.
+    fn accepts(&self, headers: &HeaderMap, start: &[u8]) -> bool;
+
+    /// Adds the next bytes. An error fails the exchange.
+    fn write(&self, bytes: &[u8]) -> io::Result<()>;
+
+    /// The body has ended in a timeout. The response is returned as incomplete, so that the caller can ask for the rest.
+    fn timed_out(&self, failure: FetchFailure);
+}
+
+/// The state of an [`Overflow`] during one body.
+pub(super) struct Diversion<'a> {
+    /// `None` once it has declined.
+    target: Option<&'a dyn Overflow>,
+    headers: &'a HeaderMap,
+    /// Present once it has accepted.
+    start: Option<Bytes>,
+    pub(super) error: Option<io::Error>,
+}
+
+impl<'a> Diversion<'a> {
+    pub(super) fn new(target: Option<&'a dyn Overflow>, headers: &'a HeaderMap) -> Self {
+        Self { target, headers, start: None, error: None }
+    }
+
+    /// The overflow, if it has taken the body.
+    pub(super) fn taker(&self) -> Option<&'a dyn Overflow> {
+        self.target.filter(|_| self.start.is_some())
+    }
+
+    /// Passes on what `intake` has collected, if that is due. Returns whether it did.
+    pub(super) fn drain(&mut self, intake: &mut BodyReceiver) -> bool {
+        let Some(target) = self.target else { return false };
+        let held = intake.decoded();
+        let due = if self.start.is_some() { WRITE_BYTES } else { OVERFLOW_BYTES };
+        if held.len() as u64 <= due {
+            return false;
+        }
+        if self.start.is_none() {
+            if !target.accepts(self.headers, held) {
+                self.target = None;
+                return false;
+            }
+            self.start = Some(Bytes::copy_from_slice(&held[..OVERFLOW_START_BYTES]));
+        }
+        self.error = target.write(held).err();
+        intake.discard_decoded();
+        true
+    }
+
+    /// Passes on the `rest` of a body that the overflow has taken. Returns what stays in memory.
+    pub(super) fn finish(self, rest: Bytes) -> io::Result<Bytes> {
+        let (Some(target), Some(start)) = (self.target, self.start) else { return Ok(rest) };
+        match self.error {
+            Some(error) => Err(error),
+            None => target.write(&rest).map(|()| start),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Decides which bodies of a crawl go to disk, and joins them to their records.
+
+use std::{io, path::Path, sync::Arc};
+
+use dolomedes_netproto::fetch::{Fetched, OVERFLOW_BYTES};
+use dolomedes_sink::record::Extras;
+
+use crate::{
+    config::CrawlConfig,
+    frontier::Frontier,
+    model::{
+        large_body::{Reads, StreamedBody, Streaming},
+        task::TaskKind,
+    },
+    stages::{Draft, s1_plan::Plan, s2_send::archive, s5_extract::extractor::Extractor},
+};
+
+/// A larger body in memory is archived from a file too, because a spool record is limited to 512 MiB.
+const MAX_INLINE_BYTES: usize = 128 << 20;
+
+pub(crate) struct LargeBodies {
+    spool: Arc<Path>,
+    is_archived: bool,
+    /// Whether middleware may read any body.
+    are_all_read: bool,
+}
+
+impl LargeBodies {
+    /// `None` if no body can be that large, or a node could not read its record.
+    pub(crate) fn new(config: &CrawlConfig, frontier: &Frontier, spool: &Path) -> Option<Self> {
+        (config.network.max_body > OVERFLOW_BYTES && frontier.has_account()).then(|| Self {
+            spool: spool.into(),
+            is_archived: config.job.warc,
+            are_all_read: config.network.middleware.has_custom_steps,
+        })
+    }
+
+    pub(crate) fn streaming(&self, plan: &Plan<'_>, extractor: &Extractor) -> Option<Streaming> {
+        if self.are_all_read || plan.work.task.kind != TaskKind::Page {
+            return None;
+        }
+        let is_download = plan.request().download.is_some();
+        let reads = if is_download {
+            Reads::Nothing
+        } else if extractor.may_read(plan) {
+            Reads::Content
+        } else {
+            Reads::Links
+        };
+        Some(Streaming { spool: self.spool.clone(), reads, is_stored: self.is_archived || is_download })
+    }
+
+    /// Moves a large body out of `response` and the file in `extras`, and into the record's attachment.
+    pub(crate) fn attach(
+        &self,
+        response: &mut Fetched,
+        extras: &mut Extras,
+        draft: &mut Draft,
+    ) -> io::Result<()> {
+        let mut body = draft.streamed.take();
+        // A screenshot is no copy of the body.
+        let is_download = draft.optional.file.is_some();
+        if response.wire.is_none() && !is_download || extras.file.is_some() && !is_download {
+            return Ok(());
+        }
+        if body.is_none() && response.body.len() > MAX_INLINE_BYTES {
+            let streaming = Streaming { spool: self.spool.clone(), reads: Reads::Nothing, is_stored: true };
+            body = Some(StreamedBody::create(&streaming, &response.body)?);
+        }
+        let Some((body, file)) = body.and_then(|body| body.into_attachment()) else { return Ok(()) };
+        archive::detach_body(response);
+        if let Some(file) = &mut extras.file {
+            file.bytes.clear();
+        }
+        extras.large_body = Some(body);
+        extras.new_attachment = Some(file);
+        Ok(())
+    }
+}
