@@ -7,7 +7,7 @@ RUN node/cargo build --profile lto --locked --bin dolomedes \
 
 FROM debian:bookworm-slim
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libstdc++6 \
+    && apt-get install -y --no-install-recommends ca-certificates libstdc++6 chromium-headless-shell tini \
     && rm -rf /var/lib/apt/lists/* \
     && install -d -o 10001 -g 10001 -m 700 /data
 COPY --from=build /dolomedes /usr/bin/dolomedes
@@ -15,5 +15,6 @@ USER 10001:10001
 WORKDIR /data
 VOLUME /data
 EXPOSE 7001 7080
-ENTRYPOINT ["dolomedes"]
+# A browser's processes become children of PID 1, which has to reap them.
+ENTRYPOINT ["tini", "--", "dolomedes"]
 CMD ["--help"]

@@ -67,9 +67,9 @@ spec:
               if [ -n "$DOLOMEDES_JOIN_TOKEN" ] || [ "$POD" != dolomedes-voter-0 ]; then
                 set -- --join dolomedes:7001
               fi
-              exec dolomedes node --data-dir /data/node --listen 0.0.0.0:7001 --http-listen 0.0.0.0:7080 \
+              exec tini -- dolomedes node --data-dir /data/node --listen 0.0.0.0:7001 --http-listen 0.0.0.0:7080 \
                 --advertise "$POD.dolomedes-voter.$NAMESPACE.svc:7001" --evict-workers-after 10m \
-                --cache-size 1GiB "$@"
+                --cache-size 1GiB --browser none "$@"
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -96,6 +96,9 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: tmp, emptyDir: {}}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

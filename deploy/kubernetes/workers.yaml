@@ -19,7 +19,8 @@ spec:
         runAsUser: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        # The runtime's default profile forbids the namespaces of Chromium's sandbox. Without rendering, use RuntimeDefault.
+        seccompProfile: {type: Unconfined}
       containers:
         - name: node
           image: dolomedes:0.1.1
@@ -55,8 +56,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - {name: data, emptyDir: {}}
+        - {name: tmp, emptyDir: {}}
 ---
 # Needs an external metrics adapter; see docs/autoscaling.md.
 apiVersion: autoscaling/v2

@@ -95,8 +95,8 @@ def cgit():
     return site.url("/project/"), {site.url(f"/project/tree/{name}") for name in names}
 
 
-def crawl(seed, budget):
-    job = Crawl(seed, "--max-pages", budget, "--per-host", "2", "--json")
+def crawl(seed, budget, *flags):
+    job = Crawl(seed, "--max-pages", budget, "--per-host", "2", "--json", *flags)
     crawler = job.start()
     crawler.process.wait()
     fetched = {record["url"] for record in job.records() if record["status"] == 200}
@@ -109,7 +109,8 @@ def test_a_crawl_has_everything_and_ends_or_says_why_not(start):
     seed, wanted = start()
     if start is not cgit:
         assert wanted - crawl(seed, 3 * ARTICLES)[0] == set()
-    fetched, summary, said = crawl(seed, BUDGET)
+    # cgit marks all of its links `nofollow`.
+    fetched, summary, said = crawl(seed, BUDGET, *["--ignore-robots"] * (start is cgit))
     print(json.dumps(summary), said)
     assert wanted - fetched == set()
-    assert summary["pages"] < BUDGET or summary["low_yield"]
+    assert summary["pages"] < BUDGET or summary["low_yield"] or summary["largest_pattern"]

@@ -29,6 +29,7 @@ struct State {
     repeats: HashMap<u64, u32>,
     navigation: Option<Url>,
     notes: Vec<String>,
+    is_partial: bool,
 }
 
 impl Activity {
@@ -41,6 +42,7 @@ impl Activity {
             repeats: HashMap::new(),
             navigation: None,
             notes: Vec::new(),
+            is_partial: false,
         }))
     }
 
@@ -57,7 +59,9 @@ impl Activity {
         }
         // jQuery and others add `_=TIME` to get past caches.
         let query: Vec<_> = request.url.query_pairs().filter(|(name, _)| name != "_").collect();
-        let key = state.hasher.hash_one((&request.url[..url::Position::AfterPath], query, &request.body));
+        let paging: Vec<_> = request.headers.iter().filter(|(name, _)| selects_page(name.as_str())).collect();
+        let key =
+            state.hasher.hash_one((&request.url[..url::Position::AfterPath], query, paging, &request.body));
         let count = state.repeats.entry(key).or_default();
         *count = count.saturating_add(1);
         let is_new = *count <= MAX_REPEATS;
@@ -80,6 +84,11 @@ impl Activity {
 
     pub(crate) fn polls(&self) -> usize {
         self.state().polls
+    }
+
+    /// Whether the page has repeated a request, as one does that asks until its result is ready.
+    pub(crate) fn is_polling(&self) -> bool {
+        self.state().repeats.values().any(|count| *count > 1)
     }
 
     /// After a navigation, scroll or click, the same request can bring something new.
@@ -115,7 +124,24 @@ impl Activity {
         }
     }
 
+    /// A note on content that is probably missing.
+    pub(crate) fn lose(&self, text: impl Into<String>) {
+        self.note(text);
+        self.state().is_partial = true;
+    }
+
+    pub(crate) fn is_partial(&self) -> bool {
+        self.state().is_partial
+    }
+
     pub(crate) fn take_notes(&self) -> Vec<String> {
         std::mem::take(&mut self.state().notes)
     }
+}
+
+/// Whether a header says which part of a list is wanted. Others, such as trace ids, differ between two polls too.
+fn selects_page(header: &str) -> bool {
+    ["range", "page", "offset", "cursor", "continuation", "skip", "start"]
+        .iter()
+        .any(|word| header.contains(word))
 }

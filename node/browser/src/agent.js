@@ -1,5 +1,8 @@
 // Runs in each page before its own scripts. It observes the page for `drive.rs`, and does not hide the browser's nature.
 (() => {
+  const ROWS = Symbol.for("dolomedes.rows");
+  const keepRows = window[ROWS];
+  delete window[ROWS];
   if (window !== window.top || !location.protocol.startsWith("http")) return;
 
   // Later timers are timeouts and tickers, not content.
@@ -8,6 +11,12 @@
   // How far above the end of a page its list may end.
   const FOOTER_SCREENS = 6;
   const MAX_WATCHED = 5000;
+  // How long a virtual list may take to fill one screen, and how long it must then stay as it is.
+  const SCREEN_TIMEOUT_MS = 2000;
+  const SCREEN_QUIET_MS = 60;
+  // A page with less text has no content of its own.
+  const BARE_CHARS = 250;
+  const LOADING = /\b(loading|please wait|one moment|wird geladen|chargement|cargando|caricamento|carregando)\b|загрузка|加载中|読み込み中/i;
   const BLOCKS =
     "address, article, aside, blockquote, center, dd, details, dialog, div, dl, dt, fieldset, figcaption, figure, footer, form, " +
     "h1, h2, h3, h4, h5, h6, header, hgroup, hr, li, main, menu, nav, ol, p, pre, section, summary, table, ul";
@@ -37,6 +46,12 @@
   let firstError;
   let watched = [];
   let scrolledHeight = -1;
+  let hasShadows = false;
+  let collectedAt = -1;
+  // What the running `click` step has done.
+  let clicks;
+  // The URLs that clicks have led to, other than by a request.
+  const opened = new Set();
 
   const observer = new MutationObserver(() => {
     changedAt = now();
@@ -52,6 +67,7 @@
   wrap(Element.prototype, "attachShadow", (attach, host, options) => {
     const root = Reflect.apply(attach, host, options);
     shadowRoots.set(host, root);
+    hasShadows = true;
     observe(root);
     return root;
   });
@@ -91,9 +107,13 @@
     return Reflect.apply(reopen, request, parameters);
   });
   // As a popup blocker does.
-  wrap(window, "open", (open, _, parameters) =>
-    ["_self", "_top", "_parent"].includes(parameters[1]) ? Reflect.apply(open, window, parameters) : null,
-  );
+  wrap(window, "open", (open, _, parameters) => {
+    if (["_self", "_top", "_parent"].includes(parameters[1])) return Reflect.apply(open, window, parameters);
+    if (clicks && parameters[0] && URL.canParse(parameters[0], document.baseURI)) {
+      opened.add(new URL(parameters[0], document.baseURI).href);
+    }
+    return null;
+  });
   window.WebSocket = new Proxy(WebSocket, {
     construct(...parameters) {
       hasSocket = true;
@@ -119,23 +139,67 @@
     }
   }
 
-  // Remembers the text of the page's leaves, to notice a list that reuses or drops its rows.
-  function watch() {
-    watched = [];
-    for (const element of select("body *")) {
+  // Nothing loads or runs in this document.
+  const inert = document.implementation.createHTMLDocument();
+  const rows = keepRows({ shadowOf, copyOf: flatten, hasShadows: () => hasShadows });
+
+  function collectRows() {
+    if (collectedAt !== changes) rows.collect();
+    collectedAt = changes;
+  }
+
+  function leafTexts(elements, texts = new Set()) {
+    for (const element of elements) {
       const text = element.childElementCount === 0 && element.textContent.trim();
-      if (text && watched.push(text) === MAX_WATCHED) break;
+      if (text) texts.add(text);
     }
+    return texts;
+  }
+
+  // Remembers the page's texts, to notice those that a step loses.
+  function watch() {
+    collectRows();
+    watched = [...leafTexts(select("body *"))].slice(-MAX_WATCHED);
   }
 
   function countLost() {
-    const before = watched;
-    if (before.length === 0) return 0;
-    const texts = new Set();
-    for (const element of select("body *")) {
-      if (element.childElementCount === 0) texts.add(element.textContent.trim());
+    if (watched.length === 0) return 0;
+    collectRows();
+    const texts = leafTexts(select("body *"));
+    for (const copy of rows.copies()) leafTexts([copy, ...copy.querySelectorAll("*")], texts);
+    return watched.filter((text) => !texts.has(text)).length;
+  }
+
+  const twoFrames = () => new Promise((resolve) => nextFrame(() => nextFrame(resolve)));
+
+  // A virtual list may fetch the rows of each screen.
+  async function awaitScreen() {
+    const end = now() + SCREEN_TIMEOUT_MS;
+    while (now() < end && (awaited + sent.size > 0 || now() - changedAt < SCREEN_QUIET_MS)) await twoFrames();
+  }
+
+  // Whether the page says that its content is still to come.
+  function isLoading() {
+    const text = document.body?.innerText ?? "";
+    return text.length < BARE_CHARS && (LOADING.test(text) || agent.isShown("[aria-busy=true], [role=progressbar]"));
+  }
+
+  // The frame of another site that stands in for the page's content.
+  function contentFrame() {
+    if ((document.body?.innerText.length ?? 0) >= BARE_CHARS) return;
+    for (const frame of shownMatches("iframe[src]")) {
+      const isLarge = 2 * frame.clientWidth * frame.clientHeight > innerWidth * innerHeight;
+      const isForeign = frame.src.startsWith("http") && !frame.src.startsWith(`${location.origin}/`);
+      if (isLarge && isForeign) return frame.src.split(/[?#]/)[0].slice(0, 200);
     }
-    return new Set(before.filter((text) => !texts.has(text))).size;
+  }
+
+  function readStorage() {
+    try {
+      return Object.fromEntries(Object.entries(localStorage).map((entry) => entry.map((text) => text.toWellFormed())));
+    } catch {
+      return {};
+    }
   }
 
   // The document, and the largest element that scrolls by itself.
@@ -154,7 +218,7 @@
   const isAtEnd = (element) => element.scrollTop + element.clientHeight >= element.scrollHeight - 2;
 
   // Copies what is shown: a shadow root in place of its host's children, and the assigned nodes in place of a slot.
-  function flatten(source, inert) {
+  function flatten(source) {
     const top = inert.importNode(source, false);
     const left = [[source, top]];
     while (left.length > 0) {
@@ -185,14 +249,19 @@
     }
   }
 
-  function serialize(requested) {
+  function serialize(requested, targets) {
     const source = document.documentElement;
     if (!source) return "";
     reflect();
-    // Nothing loads or runs in this document.
-    const inert = document.implementation.createHTMLDocument();
+    if (collectedAt >= 0) rows.collect();
     const hasShadow = Array.prototype.some.call(source.querySelectorAll("*"), shadowOf);
-    const root = hasShadow ? flatten(source, inert) : inert.importNode(source, true);
+    const root = rows.restore(() => (hasShadow ? flatten(source) : inert.importNode(source, true)));
+    for (const url of new Set([...opened, ...targets])) {
+      const link = inert.createElement("a");
+      link.setAttribute("data-dolomedes-click", "");
+      link.setAttribute("href", url);
+      (root.querySelector("body") ?? root).append(link);
+    }
     for (const element of root.querySelectorAll("noscript, template")) element.remove();
     // A parser starts afresh inside a template. Ours then removes this one.
     for (const element of [...root.querySelectorAll(MISNESTED)].reverse()) {
@@ -228,6 +297,52 @@
     else element.dispatchEvent(new MouseEvent("click", options));
   }
 
+  // How often each of `matches` has been clicked. A page that redraws them keeps their positions.
+  function countClicks(matches) {
+    const isRedrawn = matches.length === clicks.matches.length && matches.length > 1;
+    for (const [position, element] of matches.entries()) {
+      const before = clicks.matches[position];
+      if (isRedrawn && !before.isConnected && !clicks.counts.has(element)) {
+        clicks.counts.set(element, clicks.counts.get(before) ?? 0);
+      }
+    }
+    clicks.matches = matches;
+    return matches.map((element) => clicks.counts.get(element) ?? 0);
+  }
+
+  // Judges the last click, before the next one among `matches`. Returns nothing if the step goes on.
+  function review(matches, hasNavigated) {
+    const { element, href, changesBefore, among, shown } = clicks.last;
+    clicks.last = undefined;
+    if (hasNavigated) {
+      clicks.counts.set(element, Infinity);
+      return;
+    }
+    // The router of an application has opened the page of a card.
+    if (location.href !== href && matches.length === 0 && among > 2) {
+      opened.add(location.href);
+      clicks.counts.set(element, Infinity);
+      watched = [];
+      history.back();
+      return "returned";
+    }
+    const texts = leafTexts(select("body *"));
+    const known = clicks.texts.size;
+    for (const text of texts) clicks.texts.add(text);
+    const isRepeat = clicks.counts.get(element) > 1;
+    if (isRepeat && clicks.texts.size === known && texts.size < shown) {
+      // It has closed what the first click opened.
+      clicks.isDone = true;
+      watched = [];
+      press(element.isConnected ? element : (matches[clicks.matches.indexOf(element)] ?? element));
+      return "returned";
+    }
+    clicks.lost = Math.max(clicks.lost, countLost());
+    if (changesBefore === changes && among === 1) return matches.length > 0 ? "stuck" : undefined;
+    // Tabs, and buttons that only show what the DOM has already.
+    if (isRepeat && among > 1 && clicks.texts.size === known) clicks.counts.set(element, Infinity);
+  }
+
   const agent = {
     progress() {
       const time = now();
@@ -238,32 +353,59 @@
       }
       const isLoaded = document.readyState === "complete";
       const quietMs = Math.floor(time - changedAt);
-      return { isLoaded, quietMs, timersMs, changes, awaited: awaited + sent.size, lost: countLost() };
+      return { isLoaded, quietMs, timersMs, changes, awaited: awaited + sent.size };
+    },
+
+    isLoading,
+
+    // How many texts the last step has seen that the DOM will not have.
+    lost: () => Math.max(clicks?.lost ?? 0, countLost()),
+
+    startStep() {
+      clicks = undefined;
+      watched = [];
     },
 
     has: (selector) => !select(selector).next().done,
 
     isShown: (selector, text) => !shownMatches(selector, text).next().done,
 
-    // Returns whether there is something to click.
-    click(mayAct, [selector, text]) {
-      for (const element of shownMatches(selector, text)) {
-        if (element.matches(":disabled, [aria-disabled=true]")) continue;
-        if (mayAct) {
-          watch();
-          press(element);
-        }
-        return true;
+    // Clicks the match that has had the fewest clicks. The results are those of `Acted` in `steps.rs`.
+    click(mayAct, selector, text, { repeats, hasNavigated }) {
+      clicks ??= { counts: new WeakMap(), matches: [], texts: leafTexts(select("body *")), lost: 0 };
+      const visible = [...shownMatches(selector, text)];
+      const matches = visible.filter((element) => !element.matches(":disabled, [aria-disabled=true]"));
+      const verdict = clicks.last && review(matches, hasNavigated);
+      if (verdict) return verdict;
+      if (clicks.isDone || visible.length === 0) return "finished";
+      if (matches.length === 0) return "disabled";
+      const counts = countClicks(matches);
+      const fewest = counts.reduce((a, b) => Math.min(a, b));
+      const element = matches[counts.indexOf(fewest)];
+      const isOpen = element.matches("[aria-expanded=true], details[open] > summary");
+      if (fewest === Infinity) return "finished";
+      if (repeats && isOpen && (fewest > 0 || matches.length > 1)) {
+        clicks.counts.set(element, Infinity);
+        return "skipped";
       }
-      return false;
+      if (!mayAct) return "more";
+      clicks.counts.set(element, fewest + 1);
+      if (repeats) {
+        watch();
+        const shown = leafTexts(select("body *")).size;
+        clicks.last = { element, href: location.href, changesBefore: changes, among: matches.length, shown };
+      }
+      press(element);
+      return "acted";
     },
 
-    // Returns whether the page has grown or has more below. It passes each screen, for content that loads when it is seen.
+    // Acts if the page has grown or has more below. It passes each screen, for content that loads when it is seen.
     async scroll(mayAct) {
       const all = scrollers();
       const height = all.reduce((sum, element) => sum + element.scrollHeight, 0);
       const hasMore = height !== scrolledHeight || !all.every(isAtEnd);
-      if (!hasMore || !mayAct) return hasMore;
+      if (!hasMore) return "finished";
+      if (!mayAct) return "more";
       const growth = scrolledHeight < 0 ? 0 : height - scrolledHeight;
       scrolledHeight = height;
       watch();
@@ -274,17 +416,21 @@
         if (growth > 0 && back < element.scrollTop) element.scrollTo({ top: back, behavior: "instant" });
         for (let step = 0; step < MAX_SCROLL_STEPS && element.scrollTop + element.clientHeight < end - 2; step++) {
           element.scrollBy({ top: element.clientHeight * 0.9, behavior: "instant" });
-          await new Promise((resolve) => nextFrame(() => nextFrame(resolve)));
+          await twoFrames();
+          collectRows();
+          if (rows.areDropped()) await awaitScreen();
+          collectRows();
         }
       }
-      return true;
+      return "acted";
     },
 
-    read(requested, maxChars) {
-      const whole = serialize(requested);
+    read(requested, maxChars, targets) {
+      const whole = serialize(requested, targets);
       const { scrollWidth: width = 1, scrollHeight: height = 1 } = document.documentElement ?? {};
       const html = whole.slice(0, maxChars).toWellFormed();
-      return { html, isCut: whole.length > maxChars, url: location.href, hasSocket, firstError, width, height };
+      const state = { url: location.href, hasSocket, firstError, frame: contentFrame(), storage: readStorage() };
+      return { html, isCut: whole.length > maxChars, width, height, ...state };
     },
   };
   Object.defineProperty(window, Symbol.for("dolomedes"), { value: Object.freeze(agent) });

@@ -1,40 +1,37 @@
-//! Takes a page from its navigation to its DOM: waits until it is ready, runs the steps, and interrupts it at the deadline. The
+//! Takes a page from its navigation to its DOM: waits until it is ready, starts the steps, and interrupts it at the deadline. The
 //! functions that it calls in the page are in `agent.js`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use dolomedes_rules::Step;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
-use crate::{Error, Page, Rendered, activity::Activity, pipe::Pipe, tab::Tab};
+use crate::{
+    Error, Page, Rendered, Storage, activity::Activity, cookies::ScriptCookies, pipe::Pipe, tab::Tab,
+};
 
-/// How long neither the DOM nor the network may change, after the load and after a step.
+/// How long neither the DOM nor the network may change after the load.
 const QUIET: Duration = Duration::from_millis(500);
-const QUIET_AFTER_STEP: Duration = Duration::from_millis(250);
 /// A DOM that still changes this long after the last request is an animation.
 const ANIMATION: Duration = Duration::from_secs(5);
 /// How long the browser may take to pass on a request or a response.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a quiet page's timers are waited for, if the last ones have changed it.
 const TIMER_ROUNDS: u32 = 3;
-const POLL: Duration = Duration::from_millis(50);
-/// How long a disabled element is waited for before a click.
-const DISABLED_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 /// For reading the DOM, and for the screenshot.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_SCREENSHOT_HEIGHT: u32 = 16_000;
-/// Elements that disappear during a step before their content counts as lost. Spinners and buttons are fewer.
-const MAX_LOST_ELEMENTS: u32 = 5;
 
 pub(crate) struct Driver<'a> {
     pub pipe: &'a Pipe,
     pub tab: &'a Tab,
     pub page: &'a Page<'a>,
     pub activity: &'a Activity,
+    pub cookies: &'a ScriptCookies<'a>,
 }
 
 #[derive(Deserialize)]
@@ -48,8 +45,6 @@ struct Progress {
     changes: u64,
     /// The requests and response bodies that its scripts wait for.
     awaited: usize,
-    /// Elements with text that a step found, and that are gone or show something else.
-    lost: u32,
 }
 
 #[derive(Deserialize)]
@@ -60,17 +55,21 @@ struct Dom {
     url: String,
     has_socket: bool,
     first_error: Option<String>,
+    /// Another site's frame that fills a page without text.
+    frame: Option<String>,
+    storage: Storage,
     width: u32,
     height: u32,
 }
 
 /// What the page has got through before its deadline.
 #[derive(Default)]
-struct Done {
-    navigation: Option<Url>,
+pub(crate) struct Done {
+    pub navigation: Option<Url>,
     /// The last is that of the running step.
-    steps: Vec<u32>,
-    has_failed_step: bool,
+    pub steps: Vec<u32>,
+    /// Where clicks have tried to go.
+    pub targets: Vec<Url>,
 }
 
 impl Driver<'_> {
@@ -86,21 +85,29 @@ impl Driver<'_> {
                 step.map(|step| format!(" in the step `{step}`")).unwrap_or_default()
             ));
         }
-        let read = if is_late { None } else { timeout(READ_TIMEOUT, self.read()).await.ok() };
+        let read = if is_late { None } else { timeout(READ_TIMEOUT, self.read(&done)).await.ok() };
         let was_interrupted = read.is_none();
         let dom = match read {
             Some(dom) => dom?,
-            None => timeout(READ_TIMEOUT, self.interrupt_and_read()).await.map_err(|_| Error::Frozen)??,
+            None => {
+                timeout(READ_TIMEOUT, self.interrupt_and_read(&done)).await.map_err(|_| Error::Frozen)??
+            }
         };
         let url = Url::parse(&dom.url).ok().filter(|url| url.origin() == self.page.url.origin());
         let url = url.ok_or_else(|| Error::Command("the page has left for an empty document".into()))?;
         if dom.has_socket {
             self.activity.note("the page opens a WebSocket, which is not connected");
         }
+        if let Some(frame) = &dom.frame {
+            self.activity
+                .note(format!("the page's content is in a frame of another site; add {frame} as a seed"));
+        }
+        // A browser that does not answer is found out when its tab is cleared.
+        let _ = timeout(READ_TIMEOUT, self.cookies.pass_on()).await;
         let screenshot = if self.page.screenshot { self.screenshot(&dom).await? } else { None };
-        let Dom { html, is_cut, first_error, .. } = dom;
-        let (Done { navigation, steps, has_failed_step }, notes) = (done, self.activity.take_notes());
-        let (is_partial, took) = (is_late || has_failed_step, started.elapsed());
+        let Dom { html, is_cut, first_error, storage, .. } = dom;
+        let (Done { navigation, steps, .. }, notes) = (done, self.activity.take_notes());
+        let (is_partial, took) = (is_late || self.activity.is_partial(), started.elapsed());
         Ok((
             Rendered {
                 html,
@@ -112,6 +119,7 @@ impl Driver<'_> {
                 notes,
                 is_partial,
                 first_error,
+                storage,
                 took,
             },
             was_interrupted,
@@ -119,7 +127,11 @@ impl Driver<'_> {
     }
 
     /// Calls a function of the agent.
-    async fn ask<T: DeserializeOwned>(&self, function: &str, arguments: Value) -> Result<T, Error> {
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        function: &str,
+        arguments: Value,
+    ) -> Result<T, Error> {
         let expression = format!("window[Symbol.for('dolomedes')].{function}(...{arguments})");
         let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
         let mut reply: Value = self.tab.call(self.pipe, "Runtime.evaluate", params).await?;
@@ -132,7 +144,11 @@ impl Driver<'_> {
     }
 
     /// As [`Self::ask`], for a call that may meet a reload or an interruption and can be repeated.
-    async fn insist<T: DeserializeOwned>(&self, function: &str, arguments: Value) -> Result<T, Error> {
+    pub(crate) async fn insist<T: DeserializeOwned>(
+        &self,
+        function: &str,
+        arguments: Value,
+    ) -> Result<T, Error> {
         for _ in 0..5 {
             match self.ask(function, arguments.clone()).await {
                 Err(Error::Command(_)) => sleep(POLL).await,
@@ -143,33 +159,30 @@ impl Driver<'_> {
     }
 
     async fn load(&self, done: &mut Done) -> Result<(), Error> {
-        let reply: Value =
-            self.tab.call(self.pipe, "Page.navigate", json!({"url": self.page.url.as_str()})).await?;
+        let reply = self.tab.navigate(self.pipe, self.page).await?;
         if let Some(error) = reply["errorText"].as_str().filter(|text| !text.is_empty()) {
             return Err(Error::Command(format!("cannot open the page: {error}")));
         }
         self.activity.restart();
         self.settle(QUIET).await?;
         done.navigation = self.activity.take_navigation();
-        for step in self.page.steps.iter().filter(|_| done.navigation.is_none()) {
-            done.steps.push(0);
-            let Some(count) = done.steps.last_mut() else { break };
-            let problem = match self.step(step, count).await {
+        for step in self.page.steps {
+            if done.navigation.is_some() {
+                break;
+            }
+            let problem = match self.step(step, done).await {
                 Err(Error::Command(error)) => Some(format!("fails: {error}")),
                 other => other?,
             };
-            let left =
-                self.activity.take_navigation().map(|url| format!("leads to {url}; use `follow` for links"));
-            if let Some(problem) = left.or(problem) {
-                done.has_failed_step = true;
-                self.activity.note(format!("the step `{step}` {problem}"));
+            if let Some(problem) = problem {
+                self.activity.lose(format!("the step `{step}` {problem}"));
             }
         }
         Ok(())
     }
 
     /// Waits until the page has nothing more to show, or tries to leave.
-    async fn settle(&self, quiet: Duration) -> Result<Progress, Error> {
+    pub(crate) async fn settle(&self, quiet: Duration) -> Result<(), Error> {
         let (mut rounds, mut changes_before_timers) = (0, None);
         loop {
             let idle = self.activity.idle_for();
@@ -179,7 +192,7 @@ impl Driver<'_> {
             }
             let progress: Progress = self.insist("progress", json!([])).await?;
             if self.activity.wants_to_leave() {
-                return Ok(progress);
+                return Ok(());
             }
             // The answer may have waited for a long script, which may have made a request.
             let Some(idle) = self.activity.idle_for().filter(|idle| *idle >= quiet) else { continue };
@@ -196,85 +209,30 @@ impl Driver<'_> {
             {
                 (rounds, changes_before_timers) = (rounds + 1, Some(progress.changes));
                 sleep(Duration::from_millis(progress.timers_ms) + POLL).await;
+            } else if self.activity.is_polling() && self.insist("isLoading", json!([])).await? {
+                sleep(quiet).await;
             } else {
                 if is_in_transit {
-                    self.activity.note("the page still waits for a response, so content may be missing");
+                    self.activity.lose("the page still waits for a response, so content may be missing");
                 }
-                return Ok(progress);
+                return Ok(());
             }
         }
     }
 
-    /// Returns what went wrong, as the predicate of a sentence.
-    async fn step(&self, step: &Step, count: &mut u32) -> Result<Option<String>, Error> {
-        let (function, arguments, max) = match step {
-            Step::Wait { css, timeout } => {
-                let started = Instant::now();
-                while !self.insist::<bool>("has", json!([css])).await? {
-                    if timeout.is_some_and(|timeout| started.elapsed() > timeout)
-                        || self.activity.wants_to_leave()
-                    {
-                        return Ok(Some("finds no element".into()));
-                    }
-                    sleep(2 * POLL).await;
-                }
-                *count = 1;
-                self.settle(QUIET_AFTER_STEP).await?;
-                return Ok(None);
-            }
-            Step::Scroll { max } => ("scroll", json!([]), *max),
-            Step::Click { css, text, max } => ("click", json!([css, text]), *max),
-        };
-        let is_click = matches!(step, Step::Click { .. });
-        let mut changes = self.insist::<Progress>("progress", json!([])).await?.changes;
-        let (mut disabled_since, mut loses_rows) = (None, false);
-        while !self.activity.wants_to_leave() {
-            let may_act = *count < max;
-            self.activity.restart();
-            if !self.ask::<bool>(function, json!([may_act, arguments])).await? {
-                if !is_click || !self.ask::<bool>("isShown", arguments.clone()).await? {
-                    break;
-                }
-                if disabled_since.get_or_insert_with(Instant::now).elapsed() > DISABLED_TIMEOUT {
-                    // That is also how many lists end.
-                    self.activity.note(format!("the step `{step}` ends at a disabled element"));
-                    break;
-                }
-                sleep(2 * POLL).await;
-                continue;
-            }
-            disabled_since = None;
-            if !may_act {
-                return Ok(Some(format!("stops at its `max` of {max}, so content may be missing")));
-            }
-            *count += 1;
-            self.activity.restart();
-            let progress = self.settle(QUIET_AFTER_STEP).await?;
-            // A single click chooses a tab or closes a dialog.
-            if is_click && max == 1 {
-                break;
-            }
-            loses_rows |= progress.lost > MAX_LOST_ELEMENTS && self.page.needs_all_rows;
-            if is_click && std::mem::replace(&mut changes, progress.changes) == progress.changes {
-                let is_left = self.ask::<bool>(function, json!([false, arguments])).await?;
-                return Ok(is_left.then(|| "changes nothing, although its element is still there".into()));
-            }
-        }
-        Ok(loses_rows.then(|| "finds that the page recycles or replaces its rows, so the DOM has only the last; `reply` reads them all".into()))
-    }
-
-    async fn read(&self) -> Result<Dom, Error> {
-        self.insist("read", json!([self.page.url.as_str(), self.page.max_chars])).await
+    async fn read(&self, done: &Done) -> Result<Dom, Error> {
+        let targets: Vec<&str> = done.targets.iter().map(Url::as_str).collect();
+        self.insist("read", json!([self.page.url.as_str(), self.page.max_chars, targets])).await
     }
 
     /// The browser handles both commands even while a script runs.
-    async fn interrupt_and_read(&self) -> Result<Dom, Error> {
+    async fn interrupt_and_read(&self, done: &Done) -> Result<Dom, Error> {
         let session = Some(self.tab.session.as_str());
         self.pipe.send(session, "Emulation.setScriptExecutionDisabled", json!({"value": true})).await;
         self.pipe.send(session, "Runtime.terminateExecution", json!({})).await;
         // A pending reload would hold back further commands.
         self.pipe.send(session, "Page.stopLoading", json!({})).await;
-        self.read().await
+        self.read(done).await
     }
 
     async fn screenshot(&self, dom: &Dom) -> Result<Option<Bytes>, Error> {

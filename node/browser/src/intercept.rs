@@ -11,6 +11,7 @@ use url::{Position, Url};
 use crate::{
     Error, MAX_BODY, Network, Page, Purpose, Request, Response,
     activity::Activity,
+    cookies::ScriptCookies,
     pipe::{Event, Paused, Pipe},
     tab::Tab,
 };
@@ -50,6 +51,7 @@ pub(crate) struct Interceptor<'a> {
     pub page: &'a Page<'a>,
     pub network: &'a dyn Network,
     pub activity: &'a Activity,
+    pub cookies: &'a ScriptCookies<'a>,
 }
 
 impl Interceptor<'_> {
@@ -159,15 +161,21 @@ impl Interceptor<'_> {
         })
     }
 
+    async fn serve(&self, id: &str, response: &Response) {
+        self.cookies.on_response(&response.headers).await;
+        fulfil(self.pipe, id, response).await;
+    }
+
     async fn answer(&self, action: Action) {
         match action {
             Action::CloseDialog { accept } => close_dialog(self.pipe, &self.tab.session, accept).await,
             Action::Fail(id) => fail(self.pipe, &id).await,
-            Action::ServePage(id) => fulfil(self.pipe, &id, &self.page.response).await,
+            Action::ServePage(id) => self.serve(&id, &self.page.response).await,
             Action::Fetch(id, request) => {
                 let counts = self.activity.begin(&request);
+                self.cookies.on_request(&request.headers).await;
                 match self.network.fetch(*request).await {
-                    Some(response) => fulfil(self.pipe, &id, &response).await,
+                    Some(response) => self.serve(&id, &response).await,
                     None => fail(self.pipe, &id).await,
                 }
                 self.activity.end(counts);

@@ -6,14 +6,16 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod activity;
+mod cookies;
 mod drive;
 mod intercept;
 mod pipe;
 mod pool;
 mod process;
+mod steps;
 mod tab;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_rules::Step;
@@ -22,6 +24,9 @@ use http::{HeaderMap, Method, StatusCode};
 use url::Url;
 
 pub use self::pool::Pool;
+
+/// The keys and values in the local storage of an origin.
+pub type Storage = BTreeMap<String, String>;
 
 /// A fetched page and how to render it.
 pub struct Page<'a> {
@@ -35,9 +40,11 @@ pub struct Page<'a> {
     pub user_agent: &'a str,
     /// The names and values that scripts see in `document.cookie`.
     pub cookies: Vec<(String, String)>,
+    /// What they find in `localStorage`.
+    pub storage: &'a Storage,
     /// What to do once the page is ready.
     pub steps: &'a [Step],
-    /// Whether a step fails if rows disappear from the DOM.
+    /// Whether a step fails if content disappears from the DOM and cannot be put back.
     pub needs_all_rows: bool,
     /// Counted from when a browser is ready for the page.
     pub timeout: Duration,
@@ -68,6 +75,8 @@ pub struct Rendered {
     pub is_partial: bool,
     /// The first exception that no script caught.
     pub first_error: Option<String>,
+    /// What its scripts have left in `localStorage`.
+    pub storage: Storage,
     /// The time in the browser.
     pub took: Duration,
 }
@@ -124,6 +133,9 @@ pub const MAX_BODY: usize = 48 << 20;
 pub trait Network: Sync {
     /// `None` makes the request fail.
     fn fetch(&self, request: Request) -> BoxFuture<'_, Option<Response>>;
+
+    /// Takes the cookies that scripts have set for the page's host, as `Set-Cookie` headers.
+    fn keep_cookies(&self, lines: HeaderMap);
 }
 
 /// Why a page was not rendered.

@@ -14,6 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     Error, Network, Page, Rendered,
     activity::Activity,
+    cookies::ScriptCookies,
     drive::Driver,
     intercept::{Interceptor, refuse_all},
     pipe::{Event, Pipe},
@@ -27,7 +28,7 @@ const TAB_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_PAGES: u32 = 200;
 const MAX_MEMORY_BYTES: u64 = 768 << 20;
 /// Runs in each document before its own scripts.
-const AGENT: &str = include_str!("agent.js");
+const AGENT: &str = concat!(include_str!("rows.js"), include_str!("agent.js"));
 
 pub(crate) struct Browser {
     pipe: Pipe,
@@ -43,7 +44,7 @@ pub(crate) struct Browser {
 pub(crate) struct Tab {
     /// [`Page::context`].
     name: String,
-    context: String,
+    pub context: String,
     /// Also the id of its main frame.
     pub target: String,
     pub session: String,
@@ -84,6 +85,24 @@ impl Tab {
         tab.run(pipe, "Emulation.setUserAgentOverride", json!({"userAgent": page.user_agent})).await?;
         tab.run(pipe, "Page.addScriptToEvaluateOnNewDocument", json!({"source": AGENT})).await?;
         Ok(tab)
+    }
+
+    /// Opens the page with its local storage, and returns the browser's answer.
+    pub(crate) async fn navigate(&self, pipe: &Pipe, page: &Page<'_>) -> Result<Value, Error> {
+        let url = json!({"url": page.url.as_str()});
+        if page.storage.is_empty() {
+            return self.call(pipe, "Page.navigate", url).await;
+        }
+        let entries = json!(page.storage.iter().collect::<Vec<_>>());
+        let source = format!(
+            "if (window === top) for (const [key, value] of {entries}) localStorage.setItem(key, value)"
+        );
+        let script: Value =
+            self.call(pipe, "Page.addScriptToEvaluateOnNewDocument", json!({"source": source})).await?;
+        let reply = self.call(pipe, "Page.navigate", url).await?;
+        // A reload must find what the page has stored.
+        self.run(pipe, "Page.removeScriptToEvaluateOnNewDocument", script).await?;
+        Ok(reply)
     }
 
     async fn close(self, pipe: &Pipe) -> Result<(), Error> {
@@ -178,10 +197,11 @@ impl Browser {
         };
         let tab = &*self.tab.insert(between_pages(pipe, &mut self.events, None, prepare).await?);
         let activity = Activity::new();
-        let interceptor = Interceptor { pipe, tab, page, network, activity: &activity };
+        let cookies = &ScriptCookies::new(pipe, tab, page, network);
+        let interceptor = Interceptor { pipe, tab, page, network, activity: &activity, cookies };
         let (rendered, was_interrupted) = tokio::select! {
             error = interceptor.run(&mut self.events) => Err(error),
-            result = Driver { pipe, tab, page, activity: &activity }.run() => result,
+            result = Driver { pipe, tab, page, activity: &activity, cookies }.run() => result,
         }?;
         (self.pages, self.was_interrupted) = (self.pages + 1, was_interrupted);
         Ok(rendered)

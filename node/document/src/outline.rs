@@ -67,14 +67,39 @@ fn links(html: &str, url: &Url) -> HashSet<u64> {
     targets.filter(|link| link.host() == url.host()).map(hash).collect()
 }
 
-/// Whether the rendered page has text or links that the fetched one lacks.
+/// Whether the rendered page shows other words than the fetched one, or has other links.
+pub fn differs(url: &Url, fetched: &str, rendered: &str) -> bool {
+    let all_words = |html| {
+        let mut all = Vec::new();
+        words(html, |word| all.extend((!word.is_empty()).then_some(word)));
+        all
+    };
+    all_words(fetched) != all_words(rendered) || links(fetched, url) != links(rendered, url)
+}
+
+/// Whether a word is a figure, such as a price or a count. Many footers get their year from a script.
+fn is_figure(word: &str) -> bool {
+    let is_year = word.len() == 4 && word.starts_with("20");
+    word.starts_with(|it: char| it.is_ascii_digit()) && !is_year
+}
+
+/// Whether the rendered page adds so much to the fetched one that others like it should be rendered too.
 pub fn has_gained(url: &Url, fetched: &str, rendered: &str) -> bool {
     let (mut known, mut old_chars, mut new_chars) = (HashSet::new(), 0, 0);
     words(fetched, |word| {
         old_chars += word.len();
         known.insert(word);
     });
-    words(rendered, |word| new_chars += if known.contains(word) { 0 } else { word.len() });
+    let mut has_new_figure = false;
+    words(rendered, |word| {
+        if !known.contains(word) {
+            new_chars += word.len();
+            has_new_figure |= is_figure(word);
+        }
+    });
+    if has_new_figure {
+        return true;
+    }
     let new_links = || links(rendered, url).difference(&links(fetched, url)).count();
     match old_chars < SHELL_CHARS {
         true => new_chars > old_chars / 10 || new_links() > 0,
@@ -108,9 +133,12 @@ mod tests {
                 false,
             ),
             (&article, "Accept cookies <a href=/privacy>Privacy</a>", false),
+            (&article, "Copyright 2026", false),
+            (&article, "$49.00", true),
             (&article, &reviews, true),
             (&article, "<a href=/1></a><a href=/2></a><a href=/3></a>", true),
         ] {
+            assert!(differs(&url, fetched, &format!("{fetched}{added}")) && !differs(&url, fetched, fetched));
             assert_eq!(is_bare(fetched), fetched != article);
             assert_eq!(has_gained(&url, fetched, &format!("{fetched}{added}")), expected, "{added}");
         }

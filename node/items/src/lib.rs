@@ -6,10 +6,10 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod changes;
+pub mod documents;
 mod gone;
 mod health;
 mod held;
-pub mod pdf;
 mod pool;
 
 use std::{collections::HashSet, path::Path, sync::Arc};
@@ -21,8 +21,8 @@ use dolomedes_netproto::fetch::link_header;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
 use dolomedes_rules::{
-    Content, ContentFormat, Extraction, FieldError, Item, ListingPage, Metadata, Page, Planned, Problem,
-    Profile, Request, RuleSet,
+    Content, ContentFormat, Extraction, FieldError, FileKind, Item, ListingPage, Metadata, Page, Planned,
+    Problem, Profile, Request, RuleSet,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -197,6 +197,10 @@ pub struct Output {
     pub warnings: Vec<String>,
     /// See [`rules::Results::depends_on_headers`].
     pub depends_on_headers: bool,
+    /// See [`rules::Results::remark`].
+    pub remark: Option<&'static str>,
+    /// The title of a PDF or Office file.
+    pub title: Option<String>,
     /// Everything but the items.
     pub rest: Extraction,
 }
@@ -330,6 +334,7 @@ pub fn extract(
         left_out,
         warnings,
         depends_on_headers,
+        remark,
     } = rules::extract_response(
         &input.page(),
         version.map(|_| input.parsed_headers()).as_ref(),
@@ -339,8 +344,13 @@ pub fn extract(
         wants_metadata,
     );
     let as_text = content.filter(|content| content.format != ContentFormat::Html);
-    if (as_text.is_some() || wants_metadata) && input.page().is_pdf() {
-        let reply = pdf::read(&input.body, as_text);
+    let mut title = None;
+    if (as_text.is_some() || wants_metadata)
+        && let Some(kind) = input.page().file_kind()
+        && (as_text.is_some() || kind != FileKind::Unsupported)
+    {
+        let mut reply = documents::read(&input.body, kind, as_text);
+        title = reply.title.take();
         metadata = metadata.map(|_| reply.metadata());
         rest.content = as_text.and(reply.content);
         problems.extend(reply.notes.iter().map(|note| (Problem::Document, note.clone())));
@@ -472,6 +482,8 @@ pub fn extract(
         left_out,
         warnings,
         depends_on_headers,
+        remark,
+        title,
         rest,
     }
 }

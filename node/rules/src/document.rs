@@ -18,7 +18,7 @@ use typed_arena::Arena;
 use url::Url;
 
 use super::{
-    Headers, Problem,
+    FileKind, Headers, Problem,
     budget::{Budget, MAX_OUTPUT, MAX_WORK},
     html,
     json::{self, Embedded, Projection},
@@ -52,17 +52,10 @@ impl Page<'_> {
         self.content_type.map_or("", |content_type| &content_type.essence)
     }
 
-    /// Whether it is a PDF file, whatever its `Content-Type` says.
-    #[doc(hidden)]
-    pub fn is_pdf(&self) -> bool {
-        self.body.trim_ascii_start().starts_with(b"%PDF-")
-            || self.essence() == "application/pdf" && self.format() == Format::Binary
-    }
-
     /// Whether rules or `--content` can read anything in its body.
     #[doc(hidden)]
     pub fn has_text(&self) -> bool {
-        self.format() != Format::Binary || self.is_pdf()
+        self.format() != Format::Binary || matches!(self.file_kind(), Some(FileKind::Pdf | FileKind::Office))
     }
 
     /// Its body, decoded.
@@ -152,6 +145,8 @@ pub(super) struct Document<'a> {
     pub headers: Option<&'a Headers>,
     /// Whether the same body could give other results with other headers.
     pub depends_on_headers: Cell<bool>,
+    /// A note that reports no loss.
+    pub remark: Cell<Option<&'static str>>,
     pub format: Format,
     pub work: Budget,
     pub output: Budget,
@@ -169,6 +164,7 @@ impl<'a> Document<'a> {
             page,
             headers: None,
             depends_on_headers: Cell::new(false),
+            remark: Cell::new(None),
             format: page.format(),
             work: Budget::new(
                 MAX_WORK,

@@ -45,6 +45,7 @@ pub fn extract_response(
     let mut results =
         rules.map(|rules| Evaluator { document: &document, request }.run(rules)).unwrap_or_default();
     results.extraction.content = content.and_then(|content| content::render(&document, content));
+    results.remark = document.remark.get();
     results.metadata = wants_metadata.then(|| Metadata::of(&document));
     results.problems = document.take_notes();
     results.extraction.notes = results.problems.iter().map(|(_, note)| note.clone()).collect();

@@ -84,7 +84,7 @@ fn unwrap_guards(html: &mut Html) {
 }
 
 /// Removes the nodes below [`MAX_DEPTH`] and returns whether there were any.
-fn prune(html: &mut Html) -> bool {
+pub(super) fn prune(html: &mut Html) -> bool {
     let (mut depth, mut deep) = (0, Vec::new());
     for edge in html.tree.root().traverse() {
         match edge {

@@ -36,6 +36,8 @@ pub struct Results {
     pub warnings: Vec<String>,
     /// Whether a rule has used the response's headers.
     pub depends_on_headers: bool,
+    /// A note on the content that reports no loss.
+    pub remark: Option<&'static str>,
 }
 
 /// What a note is about.

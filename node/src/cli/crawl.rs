@@ -70,6 +70,7 @@ async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs, strict: bool) ->
             shells: watch.stats.shells(),
             over_host_budget: watch.stats.over_host_budget(),
             low_yield: watch.stats.low_yield(),
+            largest_pattern: watch.stats.largest_pattern().filter(|_| summary.end == End::BudgetReached),
             completeness: watch.completeness(),
         },
         output.json,

@@ -8,6 +8,7 @@ mod bench;
 mod child;
 mod cluster;
 mod crawl;
+mod documents;
 mod extract;
 mod fetch;
 mod generate;
@@ -17,7 +18,6 @@ mod job;
 mod lock;
 mod node;
 mod outdated;
-mod pdf;
 mod problems;
 mod progress;
 mod proxy_variables;
@@ -129,11 +129,11 @@ pub(crate) enum Exit {
 /// Parses the arguments, runs the command and turns the result into an exit code.
 pub fn main() -> ExitCode {
     if let [_, command, request] = &std::env::args_os().collect::<Vec<_>>()[..]
-        && command == dolomedes_items::pdf::COMMAND
+        && command == dolomedes_items::documents::COMMAND
     {
-        return pdf::run(&request.to_string_lossy());
+        return documents::run(&request.to_string_lossy());
     }
-    dolomedes_items::pdf::enable();
+    dolomedes_items::documents::enable();
     let cli = match node::arguments(Cli::command).and_then(Cli::try_parse_from) {
         Ok(cli) => cli,
         Err(mut error) => {

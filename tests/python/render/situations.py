@@ -339,4 +339,6 @@ def test_list_that_recycles_rows() -> None:
     rules = rule_file(
         {"name": "rows", "steps": [{"scroll": "end", "max": 20}], "fields": {"rows": {"css": ".row", "all": True}}}
     )
-    crawl(site.url(), "--content", "text", "--rules", rules).record(site.url()).shows("Row number").has_note("recycles")
+    result = crawl(site.url(), "--content", "text", "--rules", rules)
+    result.record(site.url()).has(notes=[])
+    equal(result.data("rows"), [{"rows": [f"Row number {n}." for n in range(60)]}])

@@ -4,7 +4,7 @@ use dolomedes_tests::site::{Reply, Request, Site};
 
 use crate::mini::{DEADLINE, crawl};
 
-/// A file whose first page has this content stream. With `has_second`, an empty page follows.
+/// A file whose first page has this content stream. With `has_second`, a page follows whose content is lost.
 fn pdf(content: &str, has_second: bool) -> Vec<u8> {
     let objects = [
         "<</Type/Catalog/Pages 2 0 R>>".to_owned(),
@@ -13,8 +13,8 @@ fn pdf(content: &str, has_second: bool) -> Vec<u8> {
             .to_owned(),
         format!("<</Length {}>>\nstream\n{content}\nendstream", content.len()),
         "<</Type/Font/Subtype/Type1/BaseFont/Helvetica/Encoding/WinAnsiEncoding>>".to_owned(),
-        "<</Author(Field Station)/CreationDate(D:20261203143000+01'00')>>".to_owned(),
-        "<</Type/Page/Parent 2 0 R/MediaBox[0 0 612 792]>>".to_owned(),
+        "<</Title(Spiders)/Author(Field Station)/CreationDate(D:20261203143000+01'00')>>".to_owned(),
+        "<</Type/Page/Parent 2 0 R/MediaBox[0 0 612 792]/Contents 9 0 R>>".to_owned(),
     ];
     let (mut file, mut table) = ("%PDF-1.4\n".to_owned(), "xref\n0 8\n0000000000 65535 f \n".to_owned());
     for (number, object) in (1..).zip(objects) {
@@ -68,6 +68,7 @@ fn a_pdf_gives_its_text_or_a_note() {
             record("/half").0
         );
         assert_eq!(record("/text").0["notes"], serde_json::json!([]));
+        assert_eq!(record("/text").text("title"), "Spiders");
     }
 }
 

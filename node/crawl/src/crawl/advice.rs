@@ -20,8 +20,8 @@ pub(crate) struct Advice {
 }
 
 impl Advice {
-    pub(crate) fn new(reporter: Reporter) -> Self {
-        Self { reporter, preferences: Preferences::new(), twins: Twins::new() }
+    pub(crate) fn new(reporter: Reporter, folds_twins: bool) -> Self {
+        Self { reporter, preferences: Preferences::new(), twins: Twins::new(folds_twins) }
     }
 
     /// Takes any response, with the crawl's credentials if it has changed a cookie.

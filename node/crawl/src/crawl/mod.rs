@@ -332,7 +332,7 @@ async fn work_on(
             downloads: Downloads::new(rules.clone(), reporter.clone()),
             recorder: Recorder { frontier: frontier.clone(), queue, reporter: reporter.clone(), has_rounds },
             links: rules.clone(),
-            advice: advice::Advice::new(reporter.clone()),
+            advice: advice::Advice::new(reporter.clone(), config.job.fold_twins),
             reporter,
         });
         let preflight = Arc::new(Preflight {

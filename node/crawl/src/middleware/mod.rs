@@ -268,6 +268,8 @@ pub struct Chain {
     pub(crate) encodings: Vec<String>,
     /// The same for each step that pins cookies.
     pub(crate) pins: Vec<String>,
+    /// Those steps with their hosts, for the cookies that scripts set.
+    pin_steps: Vec<(Vec<String>, Pins)>,
     /// Whether a program has added a step, which may read whole bodies.
     pub(crate) has_custom_steps: bool,
 }
@@ -281,6 +283,12 @@ impl Chain {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.steps.is_empty()
+    }
+
+    pub(crate) fn pins_for(&self, url: &Url) -> impl Iterator<Item = &Pins> {
+        let applies =
+            |hosts: &[String]| hosts.is_empty() || hosts.iter().any(|it| host_pattern::matches(it, url));
+        self.pin_steps.iter().filter(move |(hosts, _)| applies(hosts)).map(|(_, pins)| pins)
     }
 
     fn push_for(&mut self, hosts: &[String], middleware: impl Middleware) {

@@ -265,6 +265,7 @@ impl Step {
         }
         if let Some(pins) = self.pins()? {
             chain.pins.push(format!("{pins:?} {}", hosts.join(" ")));
+            chain.pin_steps.push((hosts.clone(), pins.clone()));
             chain.push_for(&hosts, pins);
         }
         if let Some(settings) = self.0.get("login") {

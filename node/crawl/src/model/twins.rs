@@ -13,7 +13,11 @@ const MAX_ENTRIES: usize = 16_384;
 const MIN_PAGES: u32 = 5;
 
 #[derive(Debug)]
-pub(crate) struct Twins(Mutex<State>);
+pub(crate) struct Twins {
+    state: Mutex<State>,
+    /// Whether `--fold-twins` is on.
+    is_folding: bool,
+}
 
 #[derive(Debug)]
 struct State {
@@ -24,8 +28,9 @@ struct State {
 }
 
 impl Twins {
-    pub(crate) fn new() -> Self {
-        Self(Mutex::new(State { origins: LruCache::unbounded(), repeats: LruCache::unbounded() }))
+    pub(crate) fn new(is_folding: bool) -> Self {
+        let state = State { origins: LruCache::unbounded(), repeats: LruCache::unbounded() };
+        Self { state: Mutex::new(state), is_folding }
     }
 
     /// Counts a page of a round, and returns a warning when its origin turns out to be a twin.
@@ -38,7 +43,7 @@ impl Twins {
         let page = xxh3_64_with_seed(content.as_bytes(), xxh3_64_with_seed(address.as_bytes(), round));
         let own = xxh3_64(origin.as_bytes());
 
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let first = *state.origins.get_or_insert(page, || own);
         if state.origins.len() > MAX_ENTRIES {
             state.origins.pop_lru();
@@ -51,10 +56,15 @@ impl Twins {
         }
         let repeats = state.repeats.get_or_insert_mut(own, || 0);
         *repeats = repeats.saturating_add(1);
+        let remedy = if self.is_folding {
+            "give each site one seed, under the name to which it redirects, and add --fresh"
+        } else {
+            "--fold-twins --fresh fetches each page once"
+        };
         (*repeats == MIN_PAGES).then(|| {
             format!(
                 "{origin} serves the same pages as its twin with or without www or TLS, so the output has duplicates; \
-                 --fold-twins --fresh fetches each page once"
+                 {remedy}"
             )
         })
     }
@@ -80,7 +90,7 @@ mod tests {
             ("https://b.test", true, true, 0, 0),
             ("https://a.test", true, true, 0, 0),
         ] {
-            let twins = Twins::new();
+            let twins = Twins::new(false);
             let mut warned = 0;
             for n in 0..20 {
                 for (origin, round, body) in [("https://a.test", 0, true), (other, round, is_same_body)] {

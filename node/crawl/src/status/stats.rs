@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use dolomedes_document::trap::{PatternUsage, Usage};
+use dolomedes_document::trap::{LargestPattern, PatternUsage, Usage};
 use dolomedes_items::Health;
 use dolomedes_sink::record::SkipCounts;
 
@@ -150,6 +150,13 @@ impl Stats {
     #[doc(hidden)]
     pub fn low_yield(&self) -> Vec<PatternUsage> {
         self.usage().low_yield()
+    }
+
+    /// The parameter that most pages have, unless there are patterns of low yield.
+    #[doc(hidden)]
+    pub fn largest_pattern(&self) -> Option<LargestPattern> {
+        let usage = self.usage();
+        usage.largest_pattern().filter(|_| usage.low_yield().is_empty())
     }
 
     /// Adds to a counter.

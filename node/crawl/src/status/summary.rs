@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, path::PathBuf};
 
-use dolomedes_document::trap::PatternUsage;
+use dolomedes_document::trap::{LargestPattern, PatternUsage};
 use dolomedes_items as items;
 use dolomedes_netproto::wire::v1::ShortfallList;
 use dolomedes_rules::RuleCounts;
@@ -97,6 +97,8 @@ pub struct FullSummary<'a> {
     pub over_host_budget: u64,
     /// The URL patterns that have taken many of this run's requests for little.
     pub low_yield: Vec<PatternUsage>,
+    /// What has used up the budget, if `low_yield` does not say.
+    pub largest_pattern: Option<LargestPattern>,
     /// The keys `complete` and `shortfalls`.
     #[serde(flatten)]
     pub completeness: ShortfallList,
@@ -112,6 +114,13 @@ impl fmt::Display for FullSummary<'_> {
             self.over_host_budget,
             &self.low_yield,
         )?;
+        if let Some(LargestPattern { pattern, pages, exclude }) = &self.largest_pattern {
+            writeln!(f, "  {pages} of the pages match {pattern}")?;
+            writeln!(
+                f,
+                "    if they are other views of the rest, --exclude '{exclude}' --fresh leaves them out"
+            )?;
+        }
         f.write_str(&completeness::text(&self.completeness, None))
     }
 }

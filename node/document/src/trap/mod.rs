@@ -14,7 +14,7 @@ use std::fmt;
 
 pub use detector::{Detector, Page, reproduces};
 pub use shape::suspect;
-pub use usage::{PatternUsage, Usage, is_secondary};
+pub use usage::{LargestPattern, PatternUsage, Usage, is_secondary};
 
 /// Thresholds for trap detection.
 #[derive(Clone, Debug, PartialEq, Eq)]

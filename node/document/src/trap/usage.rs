@@ -17,11 +17,17 @@ const MAX_PARAMETERS: usize = 8;
 const MAX_NAMED: usize = 5;
 /// Pages that a pattern needs to be named.
 const MIN_PAGES: u64 = 50;
+/// Pages that must be left without the largest pattern.
+const MIN_OTHER_PAGES: u64 = 10;
 
 /// Whether the site itself says that a page is not worth having: by `noindex`, or by another canonical URL on its origin.
 pub fn is_secondary(url: &Url, noindex: bool, canonical: Option<&str>) -> bool {
     let target = canonical.and_then(|canonical| canonical.strip_prefix(&url[..Position::BeforePath]));
-    noindex || target.is_some_and(|target| target.starts_with('/') && target != &url[Position::BeforePath..])
+    let Some(target) = target.filter(|target| target.starts_with('/')) else { return noindex };
+    // Many sites get the last slash wrong, or name their front page on every page.
+    let is_own =
+        target.trim_end_matches('/').eq_ignore_ascii_case(url[Position::BeforePath..].trim_end_matches('/'));
+    noindex || !is_own && (target != "/" || url.path() == "/")
 }
 
 /// The pages of a directory, or those of a path that have a certain parameter.
@@ -39,6 +45,17 @@ pub struct PatternUsage {
     pub exclude: String,
 }
 
+/// The pages of a host that have a certain parameter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct LargestPattern {
+    /// Such as `https://git.example/**?id=*`.
+    pub pattern: String,
+    /// Pages fetched.
+    pub pages: u64,
+    /// A regular expression for `--exclude`.
+    pub exclude: String,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
     pages: u64,
@@ -50,6 +67,8 @@ struct Counts {
 #[derive(Debug, Default)]
 pub struct Usage {
     patterns: HashMap<String, Counts>,
+    /// The same for each parameter of a host, whatever the path.
+    parameters: HashMap<String, Counts>,
     total: Counts,
 }
 
@@ -59,14 +78,10 @@ impl Usage {
         self.total.pages += 1;
         self.total.primary += u64::from(!is_secondary);
         let own = patterns(url);
-        for pattern in &own {
-            if !self.patterns.contains_key(pattern) && self.patterns.len() < MAX_PATTERNS {
-                self.patterns.insert(pattern.clone(), Counts::default());
-            }
-            if let Some(counts) = self.patterns.get_mut(pattern) {
-                counts.pages += 1;
-                counts.primary += u64::from(!is_secondary);
-            }
+        count(&mut self.patterns, &own, is_secondary);
+        if url.query().is_some() {
+            let any_path = format!("{}/**", &url[..Position::BeforePath]);
+            count(&mut self.parameters, &with_parameters(&any_path, url), is_secondary);
         }
         if is_secondary || self.total.primary == self.total.pages {
             return;
@@ -89,7 +104,12 @@ impl Usage {
         }
         let mut found = Vec::new();
         for (pattern, &Counts { pages, primary, led_to }) in &self.patterns {
-            if pages >= MIN_PAGES.max(self.total.pages / 20) && (primary + led_to) * 10 < pages {
+            // Articles may share a parameter with their many revisions.
+            let spares_the_rest = primary * 10 <= self.total.primary;
+            if pages >= MIN_PAGES.max(self.total.pages / 20)
+                && (primary + led_to) * 10 < pages
+                && spares_the_rest
+            {
                 let exclude = expression(pattern);
                 found.push(PatternUsage { pattern: pattern.clone(), pages, primary, led_to, exclude });
             }
@@ -98,21 +118,47 @@ impl Usage {
         found.truncate(MAX_NAMED);
         found
     }
+
+    /// The parameter that most pages have, but not nearly all.
+    pub fn largest_pattern(&self) -> Option<LargestPattern> {
+        let (pattern, counts) =
+            self.parameters.iter().max_by_key(|(pattern, counts)| (counts.pages, *pattern))?;
+        let pages = counts.pages;
+        let is_named =
+            pages >= MIN_PAGES && pages * 2 > self.total.pages && pages + MIN_OTHER_PAGES <= self.total.pages;
+        is_named.then(|| LargestPattern { pattern: pattern.clone(), pages, exclude: expression(pattern) })
+    }
+}
+
+fn count(all: &mut HashMap<String, Counts>, patterns: &[String], is_secondary: bool) {
+    for pattern in patterns {
+        if !all.contains_key(pattern) && all.len() < MAX_PATTERNS {
+            all.insert(pattern.clone(), Counts::default());
+        }
+        if let Some(counts) = all.get_mut(pattern) {
+            counts.pages += 1;
+            counts.primary += u64::from(!is_secondary);
+        }
+    }
 }
 
 /// One pattern for each parameter of a URL, or else that of its directory.
 fn patterns(url: &Url) -> Vec<String> {
     let pattern = pattern::of(url);
-    let mut patterns = Vec::new();
     if let Some(path) = pattern.strip_suffix("?*") {
-        for name in pattern::names(url).take(MAX_PARAMETERS) {
-            patterns.push(format!("{path}?{name}=*"));
-        }
-        patterns.sort_unstable();
-        patterns.dedup();
-    } else if let Some((directory, _)) = pattern.rsplit_once('/') {
-        patterns.push(format!("{directory}/*"));
+        return with_parameters(path, url);
     }
+    let directory = pattern.rsplit_once('/').map(|(directory, _)| format!("{directory}/*"));
+    Vec::from_iter(directory.filter(|pattern| pattern.len() <= MAX_PATTERN_BYTES))
+}
+
+fn with_parameters(path: &str, url: &Url) -> Vec<String> {
+    let mut patterns = Vec::new();
+    for name in pattern::names(url).take(MAX_PARAMETERS) {
+        patterns.push(format!("{path}?{name}=*"));
+    }
+    patterns.sort_unstable();
+    patterns.dedup();
     patterns.retain(|pattern| pattern.len() <= MAX_PATTERN_BYTES);
     patterns
 }
@@ -124,7 +170,7 @@ fn expression(pattern: &str) -> String {
         Some((path, name)) => (path, format!(r"\?(.*&)?{}", regex::escape(name))),
         None => (stem, "[^/?]*$".to_owned()),
     };
-    let path = regex::escape(path).replace(r"\*", "[0-9a-fA-F-]+");
+    let path = regex::escape(path).replace(r"/\*\*", "/[^?]*").replace(r"\*", "[0-9a-fA-F-]+");
     format!("^{path}{end}").replace('\'', r"\x27")
 }
 
@@ -161,6 +207,36 @@ mod tests {
     }
 
     #[test]
+    fn a_parameter_that_the_articles_share_is_not_named() {
+        let mut usage = Usage::default();
+        for id in 0..15 {
+            usage.add(&url(&format!("/view?id={id}")), None, false);
+            for revision in 0..14 {
+                usage.add(&url(&format!("/view?id={id}&rev={revision}")), None, true);
+            }
+        }
+        let names: Vec<_> = usage.low_yield().into_iter().map(|it| it.pattern).collect();
+        assert_eq!(names, ["http://wiki.test/view?rev=*"]);
+    }
+
+    #[test]
+    fn the_largest_pattern_spans_paths() {
+        let mut usage = Usage::default();
+        for file in ('a'..='z').map(|name| format!("/tree/{name}")) {
+            usage.add(&url(&file), None, false);
+            for commit in 0..3 {
+                usage.add(&url(&format!("{file}?h=main{commit}&id={commit}")), None, false);
+            }
+        }
+        let found = usage.largest_pattern().unwrap();
+        assert_eq!((found.pattern.as_str(), found.pages), ("http://wiki.test/**?id=*", 78));
+        let excluded = regex::Regex::new(&found.exclude).unwrap();
+        assert!(
+            excluded.is_match(url("/log/a?h=b&id=1").as_str()) && !excluded.is_match(url("/tree/a").as_str())
+        );
+    }
+
+    #[test]
     fn a_site_that_is_noindex_as_a_whole_has_no_such_pattern() {
         let mut usage = Usage::default();
         for n in 0..100 {
@@ -175,6 +251,8 @@ mod tests {
             (None, false),
             (Some("http://wiki.test/a?print=1"), false),
             (Some("http://wiki.test/a"), true),
+            (Some("http://wiki.test/"), false),
+            (Some("http://wiki.test/A?print=1/"), false),
             (Some("http://wiki.test.example/a"), false),
             (Some("https://mirror.test/a"), false),
         ] {

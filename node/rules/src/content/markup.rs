@@ -18,8 +18,10 @@ pub(super) fn render(document: &Document<'_>, view: &View<'_>) -> String {
     for edge in view.traverse(view.root) {
         let (Edge::Open(node) | Edge::Close(node)) = edge;
         let name = match super::tag(node.value()) {
-            "html" | "noscript" | "math" | "object" | "embed" | "base" | "link" | "meta" => "",
+            "html" | "noscript" | "object" | "embed" | "base" | "link" | "meta" => "",
             "xmp" | "plaintext" => "pre",
+            // The source of a formula.
+            "script" => "code",
             "td" | "th" | "tr" | "tbody" if node.id() == view.root.id() => "div",
             "body" => "div",
             name => name,

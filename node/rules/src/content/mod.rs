@@ -1,10 +1,13 @@
 //! A page's content as HTML, text or Markdown, whole or without its navigation.
 
-mod boilerplate;
 mod filter;
-mod main;
+mod formula;
+mod line_numbers;
+pub(crate) mod main;
 mod markdown;
+mod marks;
 mod markup;
+mod reveal;
 mod text;
 mod view;
 
@@ -13,10 +16,12 @@ use serde::{Deserialize, Serialize};
 pub use self::filter::filter;
 pub(crate) use self::text::Gap;
 use self::view::View;
+use super::budget::MAX_OUTPUT;
 use super::document::{Document, Format, Node};
 use super::output::escaped_size;
 
 const TRUNCATED: &str = "the page's output exceeded 16 MiB; the content was truncated";
+const UNCERTAIN: &str = "no main content stands out, so most of the page is kept";
 
 /// Which content to add to a page's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,15 +47,8 @@ pub enum ContentFormat {
 pub(super) fn render(document: &Document<'_>, content: Content) -> Option<String> {
     let mut rendered = match (document.format, content.format, content.main) {
         (Format::Binary, ..) => return None,
-        (Format::Html, ContentFormat::Html, true) => markup::render(document, &main::find(document.html())),
-        (Format::Html, format @ (ContentFormat::Text | ContentFormat::Markdown), main) => {
-            let view = if main { main::find(document.html()) } else { View::of(document.html().tree.root()) };
-            if format == ContentFormat::Text {
-                text::render(&view)
-            } else {
-                markdown::render(document, &view)
-            }
-        }
+        (Format::Html, ContentFormat::Html, true)
+        | (Format::Html, ContentFormat::Text | ContentFormat::Markdown, _) => of_page(document, content),
         _ => document.decoded().text.to_string(),
     };
     let (mut size, limit) = (0, document.output.left());
@@ -65,6 +63,49 @@ pub(super) fn render(document: &Document<'_>, content: Content) -> Option<String
         document.note(TRUNCATED);
     }
     Some(rendered)
+}
+
+fn of_page(document: &Document<'_>, content: Content) -> String {
+    let html = reveal::arrange(document.html());
+    let mut views = Vec::new();
+    if content.main {
+        let main = main::find(&html);
+        // Plain text cannot mark a heading, so it does not repeat one that is in the record's `title`.
+        let is_text = content.format == ContentFormat::Text;
+        views.extend(main.title.filter(|title| !(is_text && is_in_title(&html, &text::render(title)))));
+        views.extend(main.views);
+        if main.is_uncertain {
+            document.remark.set(Some(UNCERTAIN));
+        }
+    } else {
+        views.push(View::of(html.tree.root()));
+    }
+    let mut whole = String::new();
+    for view in &views {
+        let (part, separator) = match content.format {
+            ContentFormat::Html => (markup::render(document, view), "\n"),
+            ContentFormat::Text => (text::render(view), "\n"),
+            ContentFormat::Markdown => (markdown::render(document, view), "\n\n"),
+        };
+        if whole.is_empty() {
+            whole = part;
+        } else if !part.is_empty() {
+            whole.extend([separator, &part]);
+        }
+        if whole.len() > MAX_OUTPUT {
+            break;
+        }
+    }
+    whole
+}
+
+fn is_in_title(html: &scraper::Html, heading: &str) -> bool {
+    let letters = |text: &str| text.chars().filter(|c| c.is_alphanumeric()).collect::<String>();
+    let title =
+        html.tree.nodes().find(|node| tag(node.value()) == "title").and_then(|node| node.first_child());
+    title
+        .and_then(|node| node.value().as_text())
+        .is_some_and(|title| letters(title).contains(&letters(heading)))
 }
 
 /// A field of type `text` or `markdown`. A string, as in a JSON reply or a feed, is read as HTML.
@@ -92,7 +133,7 @@ pub(super) fn of_field<'a>(
 
 /// The text of a page's main content.
 pub(super) fn main_text(document: &Document<'_>) -> String {
-    text::render(&main::find(document.html()))
+    of_page(document, Content { format: ContentFormat::Text, main: true })
 }
 
 /// The tag name of an element; empty for other nodes.

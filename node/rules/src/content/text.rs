@@ -2,7 +2,7 @@
 
 use ego_tree::iter::Edge;
 
-use super::{View, tag};
+use super::{View, formula, marks, tag, view::Ref};
 
 /// The separator before the next word. The largest pending one wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,42 +29,110 @@ impl Gap {
 }
 
 pub(super) fn render(view: &View<'_>) -> String {
-    let (mut out, mut gap, mut open_pre) = (String::new(), Gap::None, 0_usize);
-    let (mut tabs, mut starts_row) = (0_usize, false);
+    let mut writer = Writer { out: String::new(), gap: Gap::None, tabs: 0, starts_row: false, open_pre: 0 };
+    // The element whose content has been written in another form.
+    let mut replaced = None;
     for edge in view.traverse(view.root) {
         let (Edge::Open(node) | Edge::Close(node)) = edge;
+        if replaced.is_some() {
+            replaced.take_if(|id| *id == node.id());
+            continue;
+        }
         let name = tag(node.value());
-        gap = gap.max(Gap::around(name));
+        writer.separate(Gap::around(name));
         // An empty cell keeps its place.
         if matches!((edge, name), (Edge::Open(_), "td" | "th"))
             && node.prev_siblings().any(|it| it.value().is_element())
         {
-            tabs += 1;
+            writer.tabs += 1;
         } else if name == "tr" {
-            (tabs, starts_row) = (0, true);
+            writer.tabs = 0;
+            writer.starts_row = true;
         }
         if matches!(edge, Edge::Close(_)) {
-            open_pre -= usize::from(name == "pre");
-            continue;
-        }
-        open_pre += usize::from(name == "pre");
-        for c in node.value().as_text().map_or("", |text| text).chars() {
-            if open_pre == 0 && c.is_ascii_whitespace() {
-                gap = gap.max(Gap::Space);
-                continue;
-            }
-            match std::mem::replace(&mut gap, Gap::None) {
-                Gap::None | Gap::Cell => {}
-                _ if out.is_empty() || out.ends_with('\n') => {}
-                Gap::Space => out.push(' '),
-                Gap::Line => out.push('\n'),
-            }
-            if tabs > 0 && (!out.ends_with('\n') || starts_row) {
-                out.extend(std::iter::repeat_n('\t', tabs));
-            }
-            (tabs, starts_row) = (0, false);
-            out.push(c);
+            writer.open_pre -= usize::from(name == "pre");
+        } else if let Some(text) = node.value().as_text() {
+            writer.write(text);
+        } else if writer.replace(node) {
+            replaced = Some(node.id());
+        } else {
+            writer.open_pre += usize::from(name == "pre");
         }
     }
-    out
+    writer.out
+}
+
+struct Writer {
+    out: String,
+    gap: Gap,
+    /// The cells that have begun since the last word.
+    tabs: usize,
+    starts_row: bool,
+    open_pre: usize,
+}
+
+impl Writer {
+    fn separate(&mut self, gap: Gap) {
+        self.gap = self.gap.max(gap);
+    }
+
+    fn write(&mut self, text: &str) {
+        for c in text.chars() {
+            if self.open_pre == 0 && c.is_ascii_whitespace() {
+                self.separate(Gap::Space);
+                continue;
+            }
+            match std::mem::replace(&mut self.gap, Gap::None) {
+                Gap::None | Gap::Cell => {}
+                _ if self.out.is_empty() || self.out.ends_with('\n') => {}
+                Gap::Space => self.out.push(' '),
+                Gap::Line => self.out.push('\n'),
+            }
+            if self.tabs > 0 && (!self.out.ends_with('\n') || self.starts_row) {
+                self.out.extend(std::iter::repeat_n('\t', self.tabs));
+            }
+            self.tabs = 0;
+            self.starts_row = false;
+            self.out.push(c);
+        }
+    }
+
+    /// Writes an element whose plain text would be wrong or empty. Returns whether it is one.
+    fn replace(&mut self, node: Ref<'_>) -> bool {
+        let follows_digit = self.gap == Gap::None && self.out.ends_with(|c: char| c.is_ascii_digit());
+        if let Some(formula) = formula::of(node) {
+            let gap = if formula.is_block { Gap::Line } else { Gap::None };
+            self.separate(gap);
+            self.write(&formula.delimited());
+            self.separate(gap);
+        } else if let Some(mark) = marks::of(node) {
+            self.write(mark);
+            self.separate(Gap::Space);
+        } else if follows_digit && let Some(index) = index(node) {
+            self.write(&index);
+        } else {
+            return false;
+        }
+        true
+    }
+}
+
+/// A `sup` or `sub` in a form that cannot be read as further digits of the number before it.
+fn index(node: Ref<'_>) -> Option<String> {
+    const PLAIN: &str = "0123456789+-−";
+    let (raised, sign) = match tag(node.value()) {
+        "sup" => ("⁰¹²³⁴⁵⁶⁷⁸⁹⁺⁻⁻", '^'),
+        "sub" => ("₀₁₂₃₄₅₆₇₈₉₊₋₋", '_'),
+        _ => return None,
+    };
+    if node.descendants().nth(8).is_some() {
+        return None;
+    }
+    let text: String = node.descendants().filter_map(|it| it.value().as_text()).map(|it| &**it).collect();
+    let text = text.trim();
+    let raise = |c: char| raised.chars().nth(PLAIN.chars().position(|it| it == c)?);
+    // Letters may be those of an ordinal number, and a bracket that of a footnote.
+    let is_term =
+        text.starts_with(|c| PLAIN.contains(c)) || text.starts_with(['n', 'k', 'x', 'i']) && text != "nd";
+    text.chars().map(raise).collect::<Option<String>>().or_else(|| is_term.then(|| format!("{sign}({text})")))
 }

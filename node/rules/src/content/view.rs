@@ -1,28 +1,51 @@
 //! The part of a tree that is rendered.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, rc::Rc};
 
 use ego_tree::iter::Edge;
 use ego_tree::{NodeId, NodeRef};
 use scraper::Node;
 
+use super::{formula, line_numbers, reveal};
 use crate::html::attribute;
 
 pub(super) type Ref<'a> = NodeRef<'a, Node>;
 
 /// What is below `root`, without `removed` and the elements that a browser does not show.
+#[derive(Clone)]
 pub(super) struct View<'a> {
     pub root: Ref<'a>,
     pub removed: HashSet<NodeId>,
+    line_numbers: Rc<HashSet<NodeId>>,
 }
 
 impl<'a> View<'a> {
     pub(super) fn of(root: Ref<'a>) -> Self {
-        Self { root, removed: HashSet::new() }
+        Self { root, removed: HashSet::new(), line_numbers: line_numbers::find(root).into() }
+    }
+
+    /// All that is below one of its nodes.
+    pub(super) fn below(&self, root: Ref<'a>) -> Self {
+        Self { root, removed: HashSet::new(), line_numbers: self.line_numbers.clone() }
     }
 
     pub(super) fn shows(&self, node: Ref<'_>) -> bool {
-        node.id() == self.root.id() || !(is_hidden(node) || self.removed.contains(&node.id()))
+        let id = node.id();
+        id == self.root.id()
+            || !(is_hidden(node) || self.removed.contains(&id) || self.line_numbers.contains(&id))
+    }
+
+    /// Whether a node that a browser shows is a part of it.
+    pub(super) fn includes(&self, node: Ref<'_>) -> bool {
+        for id in std::iter::once(node).chain(node.ancestors()).map(|it| it.id()) {
+            if id == self.root.id() {
+                return true;
+            }
+            if self.removed.contains(&id) {
+                break;
+            }
+        }
+        false
     }
 
     pub(super) fn children(&self, node: Ref<'a>) -> impl Iterator<Item = Ref<'a>> {
@@ -46,13 +69,18 @@ impl<'a> View<'a> {
 fn is_hidden(node: Ref<'_>) -> bool {
     let Some(element) = node.value().as_element() else { return false };
     match element.name() {
-        "head" | "title" | "script" | "style" | "template" | "svg" | "iframe" | "noembed" | "noframes" => {
-            true
-        }
+        "script" => formula::of(node).is_none(),
+        "svg" => super::marks::of(node).is_none(),
+        "head" | "title" | "style" | "template" | "iframe" | "noembed" | "noframes" => true,
         // The source of a formula, which stands next to the formula.
         "annotation" | "annotation-xml" => true,
         "a" if is_permalink(node) => true,
-        _ => attribute(node.value(), "hidden").is_some_and(|value| value != "until-found"),
+        _ if element.attrs.is_empty() => false,
+        _ if formula::is_picture(node) => true,
+        _ => {
+            attribute(node.value(), "hidden").is_some_and(|value| value != "until-found")
+                && !reveal::is_panel(node.value())
+        }
     }
 }
 

@@ -104,6 +104,11 @@ pub(super) fn date(text: &str) -> Option<String> {
         .and_then(|text| date::parse(&to_ascii(text), None).ok())
 }
 
+/// The same in the order of a locale.
+pub(super) fn local_date(text: &str, locale: Locale) -> Option<String> {
+    date::parse(&to_ascii(text), Some(locale)).ok()
+}
+
 fn boolean(text: &str) -> Result<Value, &'static str> {
     let lower = text.trim_end_matches('\u{fe0f}').to_lowercase();
     match lower.trim_start_matches("https://schema.org/").trim_start_matches("http://schema.org/") {

@@ -146,3 +146,70 @@ fn main_content_of_a_reference_page_is_whole() {
         assert!(main.contains(kept) && !main.contains("Menu"), "{main}");
     }
 }
+
+fn prose(topic: &str) -> String {
+    let sentence = |n| {
+        format!(
+            "<p>The {topic} moves water to tank {n}, and stops when the float reaches the mark there.</p>"
+        )
+    };
+    (0..5).map(sentence).collect()
+}
+
+const MENU: &str = "<nav><a href=/a>Start</a> <a href=/b>Imprint</a></nav>";
+
+#[test]
+fn figures_keep_their_meaning() {
+    for (format, page, expected) in [
+        (Text, "10<sup>3</sup> H<sub>2</sub>O", "10³ H₂O"),
+        (Markdown, "<math><mfrac><mn>1</mn><mn>2</mn></mfrac></math>", "$\\frac{1}{2}$"),
+        (
+            Markdown,
+            "<span class=katex><span class=katex-mathml><math><semantics><mn>10</mn><annotation encoding=application/x-tex>10^3\
+             </annotation></semantics></math></span><span class=katex-html aria-hidden=true>103</span></span>",
+            "$10^3$",
+        ),
+        (Text, "<pre><span class=linenos>3</span>40 + 2\n<span class=linenos>4</span>7</pre>", "40 + 2\n7"),
+    ] {
+        assert_eq!(content(format, false, page), expected);
+    }
+}
+
+#[test]
+fn text_that_a_reader_can_reach_is_content() {
+    let tabs = "<div><div role=tablist><button role=tab>Debian</button><button role=tab>Fedora</button></div>\
+                <div role=tabpanel>apt</div><div role=tabpanel hidden>dnf</div></div>";
+    assert_eq!(content(Text, false, tabs), "Debian\napt\nFedora\ndnf");
+    let streamed = "<main><!--$?--><template id=B:0></template>Loading<!--/$--></main><p>End<div hidden id=S:0><p>Pumps</div>";
+    assert_eq!(content(Text, false, streamed), "Pumps\nEnd");
+}
+
+#[test]
+fn main_content_depends_on_the_kind_of_page() {
+    let answers: String = (0..5)
+        .map(|n| format!("<li class=Comment><div class=Message>{}</div>", prose(&format!("valve{n}"))))
+        .collect();
+    let thread = format!(
+        "<h1>Why?</h1><div class=Discussion><div class=Message>{}</div></div><ul class=Comments>{answers}</ul>",
+        prose("pump")
+    );
+    let card = |n| {
+        format!(
+            "<li class=card><a href=/p{n}><img src=p.png><h3>Garden pump of the size {n}</h3></a><span class=sr-only>Regular price</span> $1{n}.50"
+        )
+    };
+    let category = format!("<h1>Pumps</h1><ul>{}</ul>", (0..12).map(card).collect::<String>());
+    let styled =
+        format!("<h1>Guide</h1>{}", prose("pump").replace("<p>", "<p class='print:break-inside-avoid'>"));
+    let titled = format!("<article><header><h1>Priming</h1></header>{}</article>", prose("pump"));
+    for (main, parts) in [
+        (thread, ["# Why?", "valve0", "valve4"]),
+        (category, ["# Pumps", "size 0", "$111.50"]),
+        (styled, ["# Guide", "tank 0", "tank 4"]),
+        (titled, ["# Priming", "tank 0", "tank 4"]),
+    ] {
+        let found = content(Markdown, true, &format!("{MENU}<main>{main}</main>"));
+        assert!(parts.iter().all(|part| found.contains(part)), "{found}");
+        assert!(!found.contains("Imprint") && !found.contains("Regular price"), "{found}");
+    }
+}

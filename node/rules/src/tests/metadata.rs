@@ -45,3 +45,13 @@ fn a_list_of_articles_lends_the_page_nothing() {
     ));
     assert!(["author", "published", "language"].iter().all(|key| found[key].is_null()), "{found}");
 }
+
+#[test]
+fn a_byline_gives_the_author_and_the_date() {
+    let found = metadata(
+        "<html lang=en><article><h1>Pumps</h1><p class=byline>By <a rel=author href=/a>Field Station</a></p>\
+         <time datetime=2026-05-03>Sunday</time><p>Text</article>\
+         <div class=comments><span class=author>Visitor Account</span><time datetime=2026-06-01>June</time></div>",
+    );
+    assert_eq!([&found["author"], &found["published"]], ["Field Station", "2026-05-03"]);
+}

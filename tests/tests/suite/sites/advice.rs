@@ -56,7 +56,9 @@ fn a_link_that_sets_the_language_gets_a_warning_and_can_be_kept_from_it() {
     job.add("--header", "Cookie: lang=en");
     job.complete(DEADLINE).says(&["--middleware '{pin-cookies: lang}'", "replaced your cookie `lang`"]);
 
-    for (step, sent) in [("{pin-cookies: lang}", "lang=en; session=a8f3k2m9x7q1"), ("{cookies: off}", "lang=en")] {
+    for (step, sent) in
+        [("{pin-cookies: lang}", "lang=en; session=a8f3k2m9x7q1"), ("{cookies: off}", "lang=en")]
+    {
         let finished = job.set("--middleware", step).flag("--fresh").complete(DEADLINE);
         assert!(!finished.stderr.contains("pin-cookies"), "{}", finished.stderr);
         assert_eq!(job.records().at(&site.url("a.test", "/a")).text("title"), sent);

@@ -16,6 +16,7 @@ use dolomedes_options::{HttpChoice, clock::Clock, redact::is_credential};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use url::Url;
 
+use super::scripts::LocalStorage;
 use super::{
     basic_auth::Accounts,
     host_result, millis,
@@ -46,13 +47,14 @@ const RATE_WINDOW: Duration = Duration::from_secs(10);
 pub struct Requester {
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) telemetry: Requests,
-    chain: Chain,
+    pub(super) chain: Chain,
     /// Receives the events that middleware reports.
     pub announce: Box<dyn Fn(String) + Send + Sync>,
     deadlines: Deadlines,
     limits: Limits,
     keep_wire: bool,
     pub(crate) cookies: CookieJar,
+    pub(crate) storage: LocalStorage,
     pub(crate) credentials: Credentials,
     pub(crate) attempts: Attempts,
     pub(crate) accounts: Accounts,
@@ -145,6 +147,7 @@ impl Requester {
             },
             keep_wire,
             cookies: CookieJar::new(COOKIE_SITES),
+            storage: LocalStorage::default(),
             credentials,
             attempts: Attempts::new(clock, None),
             accounts: Accounts::default(),
@@ -183,6 +186,7 @@ impl Requester {
             chain: self.chain.clone(),
             announce: Box::new(|text| tracing::warn!("{text}")),
             cookies: CookieJar::new(COOKIE_SITES),
+            storage: LocalStorage::default(),
             credentials: self.credentials.clone(),
             attempts: Attempts::new(self.clock, None),
             accounts: Accounts::default(),

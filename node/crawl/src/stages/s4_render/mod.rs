@@ -25,6 +25,7 @@ use dolomedes_rules::{Page, RenderMode, Rendering, Request, Step};
 use dolomedes_sink::record::{RenderRecord, millis};
 use http::{HeaderValue, header};
 use url::Url;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::cache::Robots;
 use self::{
@@ -60,7 +61,8 @@ pub struct Renderer {
     /// Applies if the requester has credentials.
     actions: crate::links::actions::ActionGuard,
     cache: Cache,
-    verdicts: Mutex<Verdicts>,
+    /// `None` for single pages, each of which is tried, so that none depends on those before it.
+    verdicts: Option<Mutex<Verdicts>>,
     /// The click steps that have acted.
     used_clicks: Mutex<HashSet<String>>,
 }
@@ -86,7 +88,7 @@ pub struct Target<'a> {
 
 /// The result of a page's time in the browser.
 pub(crate) struct Rendition {
-    /// `None` if `auto` has found that it adds nothing.
+    /// `None` if `auto` has found that it changes nothing.
     pub dom: Option<Dom>,
     pub log: Log,
 }
@@ -135,7 +137,7 @@ impl Renderer {
             robots: Some(Robots::default()),
             actions: Default::default(),
             cache: Cache::new(CACHE_TIME),
-            verdicts: Mutex::default(),
+            verdicts: None,
             used_clicks: Mutex::default(),
         }
     }
@@ -145,6 +147,7 @@ impl Renderer {
             robots: (!rules.ignore_robots).then(Robots::default),
             actions: rules.actions.clone().unwrap_or_default(),
             cache: Cache::new(config.run.every_ms.map_or(CACHE_TIME, Duration::from_millis).min(CACHE_TIME)),
+            verdicts: Some(Mutex::default()),
             ..Self::new(config.render.clone(), &config.network)
         }
     }
@@ -194,22 +197,29 @@ impl Renderer {
             return run.await.map(|(dom, log)| Some(Rendition { dom: Some(dom), log }));
         }
         let Some(scripts) = outline::scripts(&fetched.text) else { return Ok(None) };
-        let (host, missing) = (host_key(url), count_missing(target, response).await);
-        let is_suspect = missing > 0 || response.body.len() < 1 << 20 && outline::is_bare(&fetched.text);
-        let verdicts = || self.verdicts.lock().unwrap_or_else(PoisonError::into_inner);
-        if !verdicts().wants(&host, scripts, is_suspect) {
+        let host = host_key(url);
+        let before = Extracted::of(target, response).await;
+        // The pages of one template differ in what their scripts do, so those of each set of rules get a trial.
+        let group = scripts ^ before.rules;
+        let is_suspect =
+            before.missing > 0 || response.body.len() < 1 << 20 && outline::is_bare(&fetched.text);
+        let verdicts = || Some(self.verdicts.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner));
+        if verdicts().is_some_and(|mut verdicts| !verdicts.wants(&host, group, is_suspect)) {
             return Ok(None);
         }
         let (dom, log) = run.await?;
-        let has_gained =
-            outline::has_gained(url, &fetched.text, &String::from_utf8_lossy(&dom.response.body))
-                || missing > 0 && count_missing(target, &dom.response).await < missing;
+        let html = String::from_utf8_lossy(&dom.response.body);
+        let has_gained = outline::has_gained(url, &fetched.text, &html)
+            || Extracted::of(target, &dom.response).await != before;
         // A page that could not finish says nothing about the others, and its notes must reach the user.
         let is_open = is_suspect && (dom.is_partial || dom.navigation.is_some());
-        if has_gained || !is_open {
-            verdicts().learn(&host, scripts, is_suspect, has_gained);
+        let mut is_kept = has_gained || is_open || outline::differs(url, &fetched.text, &html);
+        if let Some(mut verdicts) = verdicts() {
+            if has_gained || !is_open {
+                verdicts.learn(&host, group, is_suspect, has_gained);
+            }
+            is_kept |= verdicts.needs_browser(&host, group);
         }
-        let is_kept = has_gained || is_open || verdicts().needs_browser(&host, scripts);
         Ok(Some(Rendition { dom: is_kept.then_some(dom), log }))
     }
 
@@ -243,6 +253,7 @@ impl Renderer {
             HeaderValue::try_from(format!("{media_type}; charset={charset}"))
                 .map(|it| (header::CONTENT_TYPE, it)),
         );
+        let given = requester.storage.get(requested, target.round);
         let page = browser::Page {
             url: requested,
             response: browser::Response {
@@ -253,6 +264,7 @@ impl Renderer {
             context: &format!("{} {}", self.id, host_key(requested)),
             user_agent: &self.user_agent,
             cookies: requester.cookies.for_scripts(SITE_COOKIES, requested),
+            storage: &given,
             steps: &wanted.steps,
             needs_all_rows: wanted.replies.is_empty(),
             timeout: self.config.timeout,
@@ -274,8 +286,10 @@ impl Renderer {
             mut notes,
             is_partial,
             first_error,
+            storage,
             took,
         } = rendered;
+        requester.storage.update(requested, target.round, &given, storage);
         // Another site's script or API matters if the page is empty without it.
         let is_bare = outline::is_bare(&html);
         let failures = if is_bare { log.all_sites } else { log.own_site };
@@ -326,22 +340,41 @@ fn is_document(response: &Fetched) -> bool {
     !body.is_empty() && body.len() <= browser::MAX_BODY && !is_sitemap
 }
 
-/// How many items lack a required field, and how many rules find nothing at all.
-async fn count_missing(target: Target<'_>, response: &Fetched) -> u64 {
-    let Some(rules) = target.rules else { return 0 };
-    let input = Input {
-        url: target.url.clone(),
-        request: target.request.clone(),
-        content_type: ContentType::of(&response.headers),
-        headers: response.headers.clone(),
-        body: response.body.clone(),
-        truncated: false,
-        fetched_at: String::new(),
-    };
-    if !rules.rules.applies_to(&input.page(), &input.request) {
-        return 0;
+/// What the rules find in a page.
+#[derive(Default, PartialEq)]
+struct Extracted {
+    /// A hash of the names of those that apply.
+    rules: u64,
+    /// How many items lack a required field, and how many rules find nothing at all.
+    missing: u64,
+    data_hash: Option<u64>,
+    requests: usize,
+}
+
+impl Extracted {
+    async fn of(target: Target<'_>, response: &Fetched) -> Self {
+        let mut found = Self::default();
+        let Some(rules) = target.rules else { return found };
+        let input = Input {
+            url: target.url.clone(),
+            request: target.request.clone(),
+            content_type: ContentType::of(&response.headers),
+            headers: response.headers.clone(),
+            body: response.body.clone(),
+            truncated: false,
+            fetched_at: String::new(),
+        };
+        if !rules.rules.applies_to(&input.page(), &input.request) {
+            return found;
+        }
+        let output =
+            Pending::start(input, Some(rules.clone()), None, false, Comparison::default()).finish().await;
+        for (name, counts) in &output.rest.counts {
+            found.rules = xxh3_64_with_seed(name.as_bytes(), found.rules);
+            found.missing += counts.missing_required + counts.empty;
+        }
+        found.data_hash = output.data_hash;
+        found.requests = output.rest.follow.len() + output.requests.len();
+        found
     }
-    let output =
-        Pending::start(input, Some(rules.clone()), None, false, Comparison::default()).finish().await;
-    output.rest.counts.iter().map(|(_, counts)| counts.missing_required + counts.empty).sum()
 }

@@ -322,6 +322,10 @@ impl Network for Resources<'_> {
     fn fetch(&self, request: Request) -> BoxFuture<'_, Option<Response>> {
         Box::pin(self.answer(request))
     }
+
+    fn keep_cookies(&self, lines: HeaderMap) {
+        self.requester.keep_script_cookies(self.target.requested, lines);
+    }
 }
 
 /// Frameworks send other methods as a POST with a header or a form field.

@@ -1,6 +1,6 @@
 //! What `--render auto` has learnt about each host. A core.
 //!
-//! The pages of a host are grouped by their scripts, because one host may serve both static pages and an application.
+//! The pages of a host are grouped by their scripts and rules, because one host may serve both static pages and an application.
 
 use std::collections::HashMap;
 

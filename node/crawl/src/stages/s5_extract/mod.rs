@@ -107,4 +107,8 @@ pub(crate) fn keep(output: Output, plan: &Plan<'_>, draft: &mut Draft, reporter:
     }
     draft.items = output.lines;
     draft.page.notes.extend(output.rest.notes);
+    draft.page.notes.extend(output.remark.map(str::to_owned));
+    if output.title.is_some() {
+        draft.page.title = output.title;
+    }
 }

@@ -9,10 +9,10 @@ use scraper::Node;
 use self::table::Grid;
 use self::writer::{Break, Place, Writer, longest_run};
 use super::view::{Ref, View};
-use super::{Gap, markup, tag};
+use super::{Gap, formula, marks, markup, tag};
 use crate::budget::MAX_OUTPUT;
 use crate::document::Document;
-use crate::html::{attribute, is_checkable};
+use crate::html::attribute;
 
 /// Places in all tables of a page. Further tables become paragraphs.
 const MAX_SLOTS: usize = 1 << 20;
@@ -60,17 +60,20 @@ impl<'a> Converter<'a, '_> {
             other => tag(other),
         };
         let is_document = self.out.place == Place::Document;
+        if let Some(formula) = formula::of(node) {
+            return self.formula(&formula);
+        }
+        if let Some(mark) = marks::of(node).filter(|_| name != "img" || self.destination(node).is_none()) {
+            if name == "input" {
+                self.out.raw(mark)
+            } else {
+                self.out.text(mark, false)
+            }
+            return self.out.separate(Break::Space);
+        }
         match name {
             "a" => self.link(node),
             "img" => self.image(node),
-            "input"
-                if is_checkable(node.value())
-                    && node.parent().is_some_and(|it| tag(it.value()) == "li")
-                    && is_document =>
-            {
-                self.out.raw(if attribute(node.value(), "checked").is_some() { "[x]" } else { "[ ]" });
-                self.out.separate(Break::Space);
-            }
             "br" => self.out.separate(Break::Line),
             "b" | "strong" if !self.in_code => self.span(node, "**", "**".into()),
             "i" | "em" if !self.in_code => self.span(node, "*", "*".into()),
@@ -95,6 +98,15 @@ impl<'a> Converter<'a, '_> {
             "ul" | "ol" | "menu" if self.out.place != Place::Heading => self.list(node, name == "ol"),
             "table" if is_document => self.table(node),
             _ => self.block(node),
+        }
+    }
+
+    fn formula(&mut self, formula: &formula::Formula) {
+        let text = formula.delimited();
+        match self.out.place {
+            Place::Document if formula.is_block => self.out.lines([&*text], self.room),
+            Place::Cell => self.out.raw(&text.replace('|', "\\|")),
+            _ => self.out.raw(&text),
         }
     }
 

@@ -212,7 +212,10 @@ impl Document {
         metadata: bool,
     ) -> Output {
         let output = extract(input, rules, content, metadata, &Comparison::default());
-        output.rest.notes.iter().for_each(|note| self.warn(note));
+        for note in output.rest.notes.iter().map(String::as_str).chain(output.remark) {
+            self.warn(note);
+        }
+        self.set("title", output.title.clone());
         output
     }
 

@@ -26,14 +26,15 @@ impl LinkCollector<'_> {
         if !self.task.via.is_empty() && canonical(&target) == canonical(self.source.url) {
             return self.end_refresh(ErrorCode::RedirectLoop);
         }
-        let (url, hop) =
-            match redirect::next_hop(self.source, target, 303, headers.contains_key(header::SET_COOKIE)) {
-                Ok(next) => next,
-                Err(error) => {
-                    self.end_refresh(ErrorCode::RedirectInvalid);
-                    return self.note(|| error.to_string());
-                }
-            };
+        // A script may have set a cookie too.
+        let has_cookies = headers.contains_key(header::SET_COOKIE) || self.follow.navigation.is_some();
+        let (url, hop) = match redirect::next_hop(self.source, target, 303, has_cookies) {
+            Ok(next) => next,
+            Err(error) => {
+                self.end_refresh(ErrorCode::RedirectInvalid);
+                return self.note(|| error.to_string());
+            }
+        };
         let shown = hop.shown(&url);
         match hop {
             Hop::ToItself => return self.end_refresh(ErrorCode::RedirectLoop),

@@ -1,95 +1,28 @@
-//! Finds a page's main content: the element with the most running text and the least else, without its [boilerplate].
+//! The content of an article: the element with the most running text and the least else, without its [boilerplate].
 
 use std::collections::HashSet;
 
 use ego_tree::NodeId;
-use scraper::{Html, Node};
 
 use super::boilerplate::{self, Hint};
-use super::view::{Ref, View};
-use super::{Gap, tag};
+use super::measure::{Element, MAX_TEASER, MIN_ARTICLE, MIN_PROSE, Text, landmark};
+use crate::content::tag;
+use crate::content::view::{Ref, View};
 use crate::html::attribute;
 
-/// Characters outside links from which a block is running text.
-const MIN_PROSE: usize = 50;
-/// With fewer characters of running text, a page is a list or an index, and only its boilerplate is removed.
-const MIN_ARTICLE: usize = 200;
 /// With this many, it is an article however much else the page has.
 const LONG_ARTICLE: usize = 1_000;
-/// Up to this many characters under a linked heading advertise another page.
-const MAX_TEASER: usize = 400;
 
-/// The characters in an element, without white space.
-#[derive(Clone, Copy, Default)]
-struct Text {
-    all: usize,
-    links: usize,
-    prose: usize,
-    code: usize,
-    /// Those that are not yet in a block, and those of them in links.
-    loose: usize,
-    loose_links: usize,
-}
-
-impl Text {
-    fn add(&mut self, other: Self) {
-        self.all += other.all;
-        self.links += other.links;
-        self.prose += other.prose;
-        self.code += other.code;
-        self.loose += other.loose;
-        self.loose_links += other.loose_links;
-    }
-
-    fn end_block(&mut self, is_content: bool) {
-        let (loose, links) = (std::mem::take(&mut self.loose), std::mem::take(&mut self.loose_links));
-        if is_content && 2 * links < loose || loose - links >= MIN_PROSE && 3 * links < 2 * loose {
-            self.prose += loose;
-        }
-    }
-
-    /// Running text counts for an element, and other text against it.
-    fn score(self) -> f64 {
-        self.prose as f64 - 0.5 * (self.all - self.prose) as f64
-    }
-}
-
-/// An element that is shown, with its measured descendants.
-struct Element<'a> {
-    node: Ref<'a>,
-    hint: Hint,
-    text: Text,
-    children: Vec<Element<'a>>,
-    has_title: bool,
-    has_image: bool,
-    /// A quoted post, which sites wrap as something `social`.
-    has_quote: bool,
-    /// A heading that links to another page, and whether the element has any such link.
-    has_linked_heading: bool,
-    leads_away: bool,
-}
-
-impl Element<'_> {
-    fn contains(&self, other: &Self) -> bool {
-        other.node.ancestors().any(|ancestor| ancestor.id() == self.node.id())
-    }
-
-    fn is_only_heading(&self) -> bool {
-        let is_heading = |child: &&Self| matches!(tag(child.node.value()), "h2" | "h3" | "h4" | "h5" | "h6");
-        !self.leads_away
-            && self.children.iter().find(is_heading).is_some_and(|heading| heading.text.all == self.text.all)
-    }
-}
-
-pub(super) fn find(html: &Html) -> View<'_> {
-    let mut view = View::of(html.tree.root());
-    let mut page = measure(&view, view.root, false, false);
-    if let Some(post) = titled_article(&page).or_else(|| landmark(&page))
+/// Narrows `view`, of which `page` is the measurement.
+pub(super) fn select<'a>(mut view: View<'a>, page: &Element<'a>) -> View<'a> {
+    let mut page = page;
+    let without_sidebars;
+    if let Some(post) = titled_article(page).or_else(|| landmark(page))
         && post.text.prose < MIN_ARTICLE
         && has_body(post)
     {
         // Beside a short post, a sidebar has the most text.
-        remove_sidebars(&page, post, &mut view.removed);
+        remove_sidebars(page, post, &mut view.removed);
         let texts_in = |node: Ref<'_>| {
             node.descendants().filter(|it| has_class(*it, &["entry-content", "e-content"])).count()
         };
@@ -97,16 +30,17 @@ pub(super) fn find(html: &Html) -> View<'_> {
             // These microformats name the post's own text, so an unmarked column beside it is no content either.
             view.root = post.node;
         }
-        page = measure(&view, view.root, false, false);
+        without_sidebars = page.without(&view);
+        page = &without_sidebars;
     }
-    let primary = prose_outside_secondary(&page);
-    remove_boilerplate(&page, (primary, page.text.prose), &mut view.removed);
-    if has_titled_article(&page) {
-        remove_other_articles(&page, &mut view.removed);
+    let primary = prose_outside_secondary(page);
+    remove_boilerplate(page, (primary, page.text.prose), &mut view.removed);
+    if has_titled_article(page) {
+        remove_other_articles(page, &mut view.removed);
     }
-    let page = measure(&view, view.root, false, false);
+    let page = page.without(&view);
     if page.text.all == 0 {
-        return View::of(view.root);
+        return view.below(view.root);
     }
     let best = narrow(best(&page));
     let is_article = best.text.prose >= LONG_ARTICLE
@@ -139,64 +73,7 @@ pub(super) fn find(html: &Html) -> View<'_> {
     view
 }
 
-fn measure<'a>(view: &View<'a>, node: Ref<'a>, in_link: bool, in_code: bool) -> Element<'a> {
-    let name = tag(node.value());
-    let href = attribute(node.value(), "href").filter(|_| name == "a");
-    let (in_link, leads_away) = (in_link || href.is_some(), href.is_some_and(|href| !href.contains('#')));
-    // Highlighters have classes such as `comment` and `meta`.
-    let hint = if in_code { Hint::None } else { boilerplate::hint(node.value()) };
-    let in_code = in_code || matches!(name, "pre" | "code");
-    let mut element = Element {
-        node,
-        hint,
-        text: Text::default(),
-        children: Vec::new(),
-        has_title: name == "h1",
-        has_image: name == "img",
-        has_quote: name == "blockquote",
-        has_linked_heading: false,
-        leads_away,
-    };
-    for child in view.children(node) {
-        match child.value() {
-            Node::Text(text) => {
-                // A character of Chinese or Japanese says about as much as three letters.
-                let all = text
-                    .chars()
-                    .filter(|c| !c.is_whitespace())
-                    .map(|c| if c >= '\u{3040}' { 3 } else { 1 })
-                    .sum();
-                let links = if in_link { all } else { 0 };
-                let code = if in_code { all } else { 0 };
-                element.text.add(Text { all, links, code, prose: 0, loose: all, loose_links: links });
-            }
-            Node::Element(_) => {
-                let child = measure(view, child, in_link, in_code);
-                element.text.add(child.text);
-                element.has_title |= child.has_title;
-                element.has_image |= child.has_image;
-                element.has_quote |= child.has_quote;
-                element.has_linked_heading |= child.has_linked_heading;
-                element.leads_away |= child.leads_away;
-                element.children.push(child);
-            }
-            _ => {}
-        }
-    }
-    if Gap::around(name) == Gap::Line || name == "body" {
-        let is_cell_row = name == "tr" && element.children.len() > 1;
-        element.text.end_block(is_cell_row || matches!(name, "pre" | "dt" | "dd"));
-    }
-    let Text { all, links, .. } = element.text;
-    element.has_linked_heading |=
-        matches!(name, "h2" | "h3" | "h4" | "h5" | "h6") && element.leads_away && links == all;
-    if element.has_linked_heading && all < MAX_TEASER && !element.has_title {
-        element.text.prose = 0;
-    }
-    element
-}
-
-fn prose_outside_secondary(element: &Element<'_>) -> usize {
+pub(super) fn prose_outside_secondary(element: &Element<'_>) -> usize {
     let inner =
         element.children.iter().map(|child| child.text.prose - prose_outside_secondary(child)).sum::<usize>();
     if element.hint >= Hint::Secondary && !element.has_title {
@@ -296,15 +173,6 @@ fn remove_other_articles(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
             _ => remove_other_articles(child, removed),
         }
     }
-}
-
-/// The element that the page itself marks as its main part.
-fn landmark<'e, 'a>(element: &'e Element<'a>) -> Option<&'e Element<'a>> {
-    let node = element.node.value();
-    if tag(node) == "main" || attribute(node, "role") == Some("main") {
-        return Some(element);
-    }
-    element.children.iter().find_map(landmark)
 }
 
 fn best<'e, 'a>(element: &'e Element<'a>) -> &'e Element<'a> {

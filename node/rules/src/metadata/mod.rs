@@ -1,4 +1,6 @@
-//! What a page says about itself in `meta` tags, OpenGraph and JSON-LD, and the language of its text.
+//! What a page says about itself in `meta` tags, OpenGraph, JSON-LD and its byline, and the language of its text.
+
+mod byline;
 
 use std::collections::BTreeMap;
 
@@ -6,6 +8,7 @@ use dolomedes_document::scan::char_ref;
 use serde::Serialize;
 use serde_json::Value;
 
+use self::byline::Bylines;
 use super::{
     Problem,
     content::{self, tag},
@@ -75,14 +78,27 @@ impl Metadata {
         let authors = member("author").map(|author| {
             names(author, &["name"], &blocks).into_iter().filter(is_name).collect::<Vec<_>>().join(", ")
         });
+        let stated_authors = authors
+            .filter_map(|names| clean(&names))
+            .chain(tag(&[
+                "author",
+                "article:author",
+                "dc.creator",
+                "citation_author",
+                "parsely-author",
+                "sailthru.author",
+                "byl",
+            ]))
+            .filter(is_name);
+        let declared =
+            document.html().tree.root().children().find_map(|node| attribute(node.value(), "lang"));
+        let declared = declared.unwrap_or_default();
+        let bylines = Bylines::read(document.html(), convert::Locale::parse(declared).ok());
         Self {
             description: tag(&["description", "og:description", "twitter:description", "dc.description"])
                 .chain(texts("description"))
                 .next(),
-            author: authors
-                .filter_map(|names| clean(&names))
-                .chain(tag(&["author", "article:author", "dc.creator", "citation_author"]))
-                .find(is_name),
+            author: author(stated_authors, tags.get("og:site_name"), bylines.author()),
             published: date(
                 "datePublished",
                 &[
@@ -94,8 +110,20 @@ impl Metadata {
                     "pubdate",
                     "dc.date",
                     "date",
+                    "og:published_time",
+                    "og:article:published_time",
+                    "dcterms.created",
+                    "dcterms.date",
+                    "publishdate",
+                    "publish-date",
+                    "publish_date",
+                    "parsely-pub-date",
+                    "sailthru.date",
                 ],
-            ),
+            )
+            .or_else(|| bylines.published(true))
+            .or_else(|| date_in_path(document.page.url.path()))
+            .or_else(|| bylines.published(false)),
             modified: date(
                 "dateModified",
                 &[
@@ -105,7 +133,8 @@ impl Metadata {
                     "dcterms.modified",
                     "last-modified",
                 ],
-            ),
+            )
+            .or_else(|| bylines.modified.clone()),
             image: tag(&["og:image", "og:image:secure_url", "og:image:url", "twitter:image"])
                 .chain(images)
                 .find_map(|reference| {
@@ -115,7 +144,7 @@ impl Metadata {
                         .filter(|url| matches!(url.scheme(), "http" | "https"))
                         .map(String::from)
                 }),
-            language: Self::detect_language(&content::main_text(document)),
+            language: undetectable(declared).or_else(|| Self::detect_language(&content::main_text(document))),
             opengraph: tags
                 .iter()
                 .filter_map(|(name, value)| Some((name.strip_prefix("og:")?.to_owned(), value.clone())))
@@ -123,6 +152,39 @@ impl Metadata {
             json_ld: blocks.iter().copied().cloned().collect(),
         }
     }
+}
+
+/// The first stated author, unless that is only the site or an account and the page shows a person.
+fn author(
+    stated: impl Iterator<Item = String>,
+    site: Option<&String>,
+    shown: Option<String>,
+) -> Option<String> {
+    let stated: Vec<String> = stated.map(|name| byline::without_by(&name).to_owned()).collect();
+    let is_site = |name: &str| site.is_some_and(|site| site.to_lowercase().contains(&name.to_lowercase()));
+    let is_person = |name: &&String| name.contains(' ') && !is_site(name);
+    let person = stated.iter().chain(&shown).find(is_person);
+    person.or(stated.first()).or(shown.as_ref()).filter(|name| !name.is_empty()).cloned()
+}
+
+/// The declared language, if the detector does not know it and so would name a related one.
+fn undetectable(declared: &str) -> Option<&'static str> {
+    const CODES: &str = "aa ab an as av ay ba bi bm bo br bs ce ch co cv dv dz ee eu ff fj fo fy ga gd gl gn gv ha ht ia ig is iu kg ki kk \
+                         kl ks ku kv kw ky lb lg li ln lo lu mg mh mi mn ms mt nd nn nr nv ny oc om os ps qu rm rn rw sa sc sd se sg sm \
+                         so sq ss st su sw tg ti tn to ts tt ty ug ve wa wo xh yo za";
+    let language = declared.split(['-', '_']).next()?.trim();
+    CODES.split_ascii_whitespace().find(|code| code.eq_ignore_ascii_case(language))
+}
+
+/// The date in a path such as `/2026/05/03/title`.
+fn date_in_path(path: &str) -> Option<String> {
+    let parts: Vec<&str> = path.split(['/', '-']).collect();
+    parts.windows(3).find_map(|parts| {
+        let is_date =
+            parts.iter().map(|part| part.len()).eq([4, 2, 2]) && ("1990".."2100").contains(&parts[0]);
+        let date = is_date.then(|| chrono::NaiveDate::parse_from_str(&parts.join("-"), "%F").ok())??;
+        Some(date.to_string())
+    })
 }
 
 fn clean(text: &str) -> Option<String> {

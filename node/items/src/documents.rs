@@ -1,17 +1,18 @@
-//! Gets the content of a PDF file from a child process, whose crash or exhausted limit costs only that file.
+//! Gets the content of a PDF or Office file from a child process, whose crash or exhausted limit costs only that file.
 
 use std::{
+    fmt::Display,
     io::{Read as _, Write as _},
     os::unix::process::{CommandExt as _, ExitStatusExt as _},
     process::{Command, ExitStatus, Stdio},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use dolomedes_rules::{Content, ContentFormat, Metadata};
+use dolomedes_rules::{Content, ContentFormat, FileKind, Metadata};
 use serde::{Deserialize, Serialize};
 
 /// The hidden subcommand. It takes a [`Request`] as its argument and the file as its input, and prints a [`Reply`].
-pub const COMMAND: &str = "read-pdf";
+pub const COMMAND: &str = "read-document";
 /// Bytes of content.
 pub const MAX_CONTENT: usize = 8 << 20;
 
@@ -31,6 +32,8 @@ pub fn enable() {
 /// What to read.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Request {
+    /// A PDF instead of an Office file.
+    pub is_pdf: bool,
     /// Markdown instead of plain text.
     pub markdown: bool,
     /// Without running headers and footers.
@@ -45,6 +48,8 @@ pub struct Reply {
     /// What is missing, and why.
     pub notes: Vec<String>,
     /// From the document's properties.
+    pub title: Option<String>,
+    /// The same.
     pub subject: Option<String>,
     /// The same.
     pub author: Option<String>,
@@ -53,9 +58,10 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// One that has only a note.
-    pub fn failed(note: String) -> Self {
-        Self { notes: vec![note], ..Self::default() }
+    /// One that has only a note on why the file cannot be read.
+    pub fn failed(is_pdf: bool, cause: impl Display) -> Self {
+        let file = if is_pdf { "PDF" } else { "document" };
+        Self { notes: vec![format!("cannot read the {file}: {cause}")], ..Self::default() }
     }
 
     pub(super) fn metadata(&self) -> Metadata {
@@ -73,19 +79,23 @@ impl Reply {
 }
 
 /// Blocks until the child has ended, which it does by itself after its time limit.
-pub(super) fn read(file: &[u8], content: Option<Content>) -> Reply {
+pub(super) fn read(file: &[u8], kind: FileKind, content: Option<Content>) -> Reply {
+    let is_pdf = kind == FileKind::Pdf;
+    if kind == FileKind::Unsupported {
+        return Reply::failed(false, "only PDF, DOCX, XLSX and PPTX are read; --warc keeps the file");
+    }
     if !IS_AVAILABLE.load(Relaxed) {
-        return Reply::failed("only the `dolomedes` command can read a PDF".into());
+        return Reply::failed(is_pdf, "only the `dolomedes` command can do that");
     }
     let markdown = content.is_some_and(|content| content.format == ContentFormat::Markdown);
-    let request = Request { markdown, main: content.is_some_and(|content| content.main) };
+    let request = Request { is_pdf, markdown, main: content.is_some_and(|content| content.main) };
     let stopped = |error: &anyhow::Error| {
         error.downcast_ref::<Ended>().is_some_and(|Ended(status)| status.signal() == Some(SIGTERM))
     };
     // A service manager that stops the crawler signals its children too.
     let reply =
         run(file, request).or_else(|error| if stopped(&error) { run(file, request) } else { Err(error) });
-    reply.unwrap_or_else(|error| Reply::failed(format!("cannot read the PDF: {error}")))
+    reply.unwrap_or_else(|error| Reply::failed(is_pdf, error))
 }
 
 fn run(file: &[u8], request: Request) -> anyhow::Result<Reply> {

@@ -2,7 +2,8 @@
 
 use scraper::Node;
 
-use super::tag;
+use crate::content::view::Ref;
+use crate::content::{formula, reveal, tag};
 use crate::html::attribute;
 
 /// The classes of an `aside` that belongs to the text.
@@ -24,11 +25,12 @@ pub(super) enum Hint {
     Certain,
 }
 
-pub(super) fn hint(node: &Node) -> Hint {
+pub(super) fn hint(element: Ref<'_>) -> Hint {
+    let node = element.value();
     let value = |name| attribute(node, name).unwrap_or_default();
-    let style = value("style").replace(' ', "").to_ascii_lowercase();
     let by_markup = match (tag(node), value("role")) {
         ("html" | "body" | "main" | "pre" | "code", _) => return Hint::None,
+        ("button" | "label", _) if reveal::is_caption(element) => Hint::None,
         ("button" | "select" | "textarea" | "label" | "video" | "audio" | "object" | "canvas", _) => {
             Hint::Certain
         }
@@ -44,12 +46,7 @@ pub(super) fn hint(node: &Node) -> Hint {
             "navigation" | "banner" | "search" | "complementary" | "dialog" | "alertdialog" | "menu"
             | "toolbar",
         ) => Hint::Likely,
-        _ if style.contains("display:none")
-            || style.contains("visibility:hidden")
-            || value("aria-hidden") == "true" =>
-        {
-            Hint::Likely
-        }
+        _ if is_invisible(node) && !reveal::is_panel(node) && !formula::is_wrapper(element) => Hint::Likely,
         _ => Hint::None,
     };
     // A section's id repeats its heading, and the classes of a post list its categories and tags.
@@ -60,8 +57,84 @@ pub(super) fn hint(node: &Node) -> Hint {
     let names = value("class").split_ascii_whitespace().chain(id).chain([value("itemprop")]);
     let names = names.filter(|name| {
         !["tag-", "category-", "has-", "with-", "no-"].iter().any(|prefix| name.starts_with(prefix))
+            && !is_utility(name)
     });
     names.flat_map(words).map(of_word).fold(by_markup, Hint::max)
+}
+
+/// Whether a class is a piece of style, such as `print:hidden` or `top-[--nav-height]`.
+fn is_utility(class: &str) -> bool {
+    class.contains([':', '[', '('])
+}
+
+/// Whether only screen readers get its text.
+pub(super) fn is_spoken_only(node: &Node) -> bool {
+    const CLASSES: [&str; 5] =
+        ["sr-only", "visually-hidden", "visuallyhidden", "screen-reader-text", "screenreader"];
+    attribute(node, "class")
+        .unwrap_or_default()
+        .split_ascii_whitespace()
+        .any(|class| CLASSES.contains(&class))
+}
+
+fn is_invisible(node: &Node) -> bool {
+    let hides = |style: &str| {
+        let style = style.replace(' ', "").to_ascii_lowercase();
+        style.contains("display:none") || style.contains("visibility:hidden")
+    };
+    attribute(node, "style").is_some_and(hides) || attribute(node, "aria-hidden") == Some("true")
+}
+
+/// Whether a [`Hint::Likely`] element is boilerplate on any page, and not only beside an article.
+pub(super) fn is_frame(node: &Node) -> bool {
+    const IN_CONTENT: [&str; 14] = [
+        "banner",
+        "carousel",
+        "slideshow",
+        "gallery",
+        "cta",
+        "promo",
+        "meta",
+        "date",
+        "author",
+        "rating",
+        "overlay",
+        "tags",
+        "timestamp",
+        "byline",
+    ];
+    let value = |name| attribute(node, name).unwrap_or_default();
+    let mut words =
+        words(value("class")).chain(words(value("id"))).filter(|word| of_word(word) == Hint::Likely);
+    matches!(tag(node), "nav" | "aside" | "header" | "dialog" | "form" | "noscript")
+        || !matches!(value("role"), "" | "region" | "group" | "list" | "listitem")
+        || is_invisible(node)
+        || words.any(|word| !IN_CONTENT.iter().any(|it| word.eq_ignore_ascii_case(it)))
+}
+
+/// Whether an element is about something other than the page: comments, other pages, or the site.
+pub(crate) fn is_beside(element: Ref<'_>) -> bool {
+    let node = element.value();
+    let is_in_post = || element.ancestors().any(|it| tag(it.value()) == "article");
+    match hint(element) {
+        Hint::Secondary => true,
+        Hint::Footer => {
+            !is_in_post()
+                && !attribute(node, "class").is_some_and(|it| it.contains("entry") || it.contains("post"))
+        }
+        Hint::Likely => tag(node) == "nav" || is_sidebar(node) && !is_in_post(),
+        _ => false,
+    }
+}
+
+pub(super) fn is_review(node: &Node) -> bool {
+    let value = |name| attribute(node, name).unwrap_or_default();
+    let mut words = words(value("class")).chain(words(value("id")));
+    words.any(|word| word.eq_ignore_ascii_case("review") || word.eq_ignore_ascii_case("reviews"))
+}
+
+pub(super) fn is_comment(node: &Node) -> bool {
+    words(attribute(node, "class").unwrap_or_default()).any(|word| word.eq_ignore_ascii_case("comment"))
 }
 
 /// Whether the markup names it as a column or area beside the content.
@@ -74,7 +147,7 @@ pub(super) fn is_sidebar(node: &Node) -> bool {
 }
 
 /// Splits at punctuation and at the capitals of camel case.
-fn words(name: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
     name.split(|c: char| !c.is_ascii_alphabetic()).flat_map(|mut rest| {
         std::iter::from_fn(move || {
             let capital = rest

@@ -1,0 +1,134 @@
+//! The content of a page that consists of many parts, such as a list of products or the sections of a service: all but what the
+//! site puts around it.
+
+use std::{collections::HashSet, ops::RangeInclusive};
+
+use ego_tree::NodeId;
+
+use super::boilerplate::{self, Hint};
+use super::declared::Declared;
+use super::measure::{Element, landmark};
+use crate::content::view::View;
+
+/// Siblings from one template that make a list of cards.
+const MIN_CARDS: usize = 4;
+/// Characters of a card. Shorter ones are the entries of a menu.
+const MIN_CARD_TEXT: usize = 25;
+/// Characters of a block that is kept only once.
+const REPEAT: RangeInclusive<usize> = 60..=2_000;
+
+/// Narrows `view`, of which `page` is the measurement.
+pub(super) fn select<'a>(mut view: View<'a>, page: &Element<'a>, declared: Declared) -> View<'a> {
+    let root =
+        landmark(page).filter(|main| 10 * main.text.all > page.text.all || main.has_title).unwrap_or(page);
+    view.root = root.node;
+    remove_frame(root, root.text.all, false, &mut view.removed);
+    // A category may declare each of its products.
+    if declared.is_product && 2 * in_cards(root) < root.text.all {
+        remove_other_products(root, &mut view.removed);
+    }
+    remove_repeats(root, &mut HashSet::new(), &mut view.removed);
+    view
+}
+
+fn texts<'a>(element: &Element<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
+    element.node.descendants().filter_map(|node| node.value().as_text()).map(|text| text.trim())
+}
+
+/// Such as "Regular price". One with a figure may be the only whole copy of a price.
+fn is_label_for_screen_readers(element: &Element<'_>) -> bool {
+    boilerplate::is_spoken_only(element.node.value())
+        && !element.has_title
+        && !texts(element).any(|text| text.contains(|it: char| it.is_ascii_digit()))
+}
+
+/// Removes the copies of a text that a page has for other screen sizes, or for the ends of a carousel.
+fn remove_repeats<'a>(
+    element: &Element<'a>,
+    seen: &mut HashSet<Vec<&'a str>>,
+    removed: &mut HashSet<NodeId>,
+) {
+    let cards = card_kind(element);
+    for child in &element.children {
+        if child.text.all < *REPEAT.start() || removed.contains(&child.node.id()) {
+            continue;
+        }
+        // A wrapper has the same text as its child.
+        let is_wrapper = child.children.iter().any(|it| it.text.all == child.text.all);
+        let is_compared = !is_wrapper && REPEAT.contains(&child.text.all);
+        if is_compared && !seen.insert(texts(child).filter(|text| !text.is_empty()).collect()) {
+            removed.insert(child.node.id());
+            continue;
+        }
+        // Two products or rows may share their description.
+        let is_record = !is_wrapper && cards == Some(child.kind()) || matches!(child.tag(), "table" | "pre");
+        if !is_record {
+            remove_repeats(child, seen, removed);
+        }
+    }
+}
+
+fn remove_frame(element: &Element<'_>, total: usize, in_card: bool, removed: &mut HashSet<NodeId>) {
+    let cards = card_kind(element);
+    for child in &element.children {
+        let in_card = in_card || cards == Some(child.kind());
+        let is_most = 2 * child.text.all > total || child.has_title && 5 * child.text.all > total;
+        let is_frame = match child.hint {
+            Hint::None | Hint::Caption => false,
+            Hint::Certain => true,
+            _ if is_most => false,
+            Hint::Likely => !in_card && !child.has_title && boilerplate::is_frame(child.node.value()),
+            Hint::Footer | Hint::Secondary => !in_card,
+        };
+        if is_frame || is_label_for_screen_readers(child) {
+            removed.insert(child.node.id());
+        } else {
+            remove_frame(child, total, in_card, removed);
+        }
+    }
+}
+
+/// Removes the cards around one product.
+fn remove_other_products(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
+    let cards = card_kind(element);
+    for child in &element.children {
+        if cards == Some(child.kind()) && !child.has_title {
+            removed.insert(child.node.id());
+        } else {
+            remove_other_products(child, removed);
+        }
+    }
+}
+
+/// The kind of the children that are cards, each of which links to a page.
+fn card_kind<'a>(element: &Element<'a>) -> Option<(&'a str, &'a str)> {
+    if element.children.len() < MIN_CARDS {
+        return None;
+    }
+    let is_card = |it: &&Element<'a>| {
+        it.leads_away
+            && it.text.all >= MIN_CARD_TEXT
+            && (it.has_image || it.has_linked_heading)
+            && it.tag() != "p"
+    };
+    let cards: Vec<_> = element.children.iter().filter(is_card).map(Element::kind).collect();
+    let kind = *cards.get(cards.len() / 2)?;
+    (cards.iter().filter(|it| **it == kind).count() >= MIN_CARDS).then_some(kind)
+}
+
+/// The characters in cards.
+pub(super) fn in_cards(element: &Element<'_>) -> usize {
+    let cards = card_kind(element);
+    element.children.iter().map(|it| if cards == Some(it.kind()) { it.text.all } else { in_cards(it) }).sum()
+}
+
+/// Removes what buyers have written about a product.
+pub(super) fn remove_reviews(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
+    for child in &element.children {
+        if boilerplate::is_review(child.node.value()) && !child.has_title {
+            removed.insert(child.node.id());
+        } else {
+            remove_reviews(child, removed);
+        }
+    }
+}

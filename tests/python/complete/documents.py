@@ -1,0 +1,97 @@
+"""The text of PDF and Office files."""
+
+import io
+import re
+import zipfile
+
+from render.harness import Response, Server, crawl
+
+SENTENCE = "The pump moves water from the lower tank to the upper one, and stops when the float reaches the mark."
+SCHEMAS = "http://schemas.openxmlformats.org"
+
+
+def pdf(*pages, font="<</Type/Font/Subtype/Type1/BaseFont/Helvetica/Encoding/WinAnsiEncoding>>", extra=()):
+    """Each page is a content stream, with the fonts H and C (Courier)."""
+    first = 5 + len(extra)
+    kids = " ".join(f"{first + 2 * n} 0 R" for n in range(len(pages)))
+    objects = ["<</Type/Catalog/Pages 2 0 R>>", f"<</Type/Pages/Count {len(pages)}/Kids[{kids}]>>", font]
+    objects += ["<</Type/Font/Subtype/Type1/BaseFont/Courier/Encoding/WinAnsiEncoding>>", *extra]
+    for text in pages:
+        frame = "/Parent 2 0 R/MediaBox[0 0 595 842]/Resources<</Font<</H 3 0 R/C 4 0 R>>>>"
+        objects += [f"<</Type/Page{frame}/Contents {len(objects) + 2} 0 R>>", stream(text)]
+    body, table = "%PDF-1.4\n", f"xref\n0 {len(objects) + 1}\n0000000000 65535 f \n"
+    for number, text in enumerate(objects, 1):
+        table += f"{len(body):010} 00000 n \n"
+        body += f"{number} 0 obj\n{text}\nendobj\n"
+    return f"{body}{table}trailer\n<</Size {len(objects) + 1}/Root 1 0 R>>\nstartxref\n{len(body)}\n%%EOF\n"
+
+
+def stream(text):
+    return f"<</Length {len(text)}>>\nstream\n{text}\nendstream"
+
+
+def put(x, y, text, font="H"):
+    return f"BT /{font} 10 Tf {x} {y} Td ({text}) Tj ET\n"
+
+
+PROSE = "".join(put(60, 740 - 12 * n, SENTENCE) for n in range(4))
+
+
+def read(body, *options, kind="application/octet-stream"):
+    site = Server({"/": Response(body, kind)})
+    return crawl(site.url(), "--content", "markdown", *options).record(site.url())
+
+
+def test_commands_keep_their_spaces_and_tables_their_cells():
+    commands = ["ln -s pump valve", "CC=gcc ./configure", "make -j install"]
+    code = "".join(
+        put(60 + 6 * word.start(), 670 - 12 * n, word[0], "C")
+        for n, line in enumerate(commands)
+        for word in re.finditer(r"\S+", line)
+    )
+    rows = [("Model", "Flow", "Price"), ("P1", "40", "19.50"), ("P2", "75", "31.00")]
+    table = "".join(put(60 + 90 * x, 600 - 14 * y, cell) for y, row in enumerate(rows) for x, cell in enumerate(row))
+    content = read(pdf(PROSE + code + table, "")).has(notes=[])["content"]
+    assert "```\n" + "\n".join(commands) + "\n```" in content
+    assert content.endswith("| Model | Flow | Price |\n| --- | --- | --- |\n| P1 | 40 | 19.50 |\n| P2 | 75 | 31.00 |")
+
+
+def test_words_of_a_tight_line_stay_apart():
+    # As XeTeX writes it: the font has no space, and its glyph 32 is a wide letter.
+    font = "<</Type/Font/Subtype/Type0/BaseFont/Serif/Encoding/Identity-H/DescendantFonts[5 0 R]/ToUnicode 6 0 R>>"
+    glyphs = "<</Type/Font/Subtype/CIDFontType0/BaseFont/Serif/DW 600/W[32[921]97 122 450]>>"
+    cmap = "begincmap 1 begincodespacerange <0000> <FFFF> endcodespacerange "
+    cmap += "1 beginbfrange <0061> <007A> <0061> endbfrange endcmap"
+    words = "when in doubt send mail to the list"
+    line = " -200 ".join(f"<{word.encode('utf-16-be').hex()}>" for word in words.split())
+    assert read(pdf(f"BT /H 10 Tf 60 700 Td [{line}] TJ ET", font=font, extra=[glyphs, stream(cmap)]))["content"] == words
+
+
+def test_main_content_drops_page_numbers():
+    file = pdf(*(PROSE + put(280, 40, f"Manual, page {n + 7}") for n in range(3)))
+    assert "page 8" in read(file)["content"]
+    assert "page" not in read(file, "--main-content")["content"]
+
+
+def test_word_document():
+    file = io.BytesIO()
+    kind = "application/vnd.openxmlformats-officedocument.wordprocessingml.document.main+xml"
+    parts = {
+        "[Content_Types].xml": f"""<Types xmlns="{SCHEMAS}/package/2006/content-types">
+            <Override PartName="/word/document.xml" ContentType="{kind}"/></Types>""",
+        "word/document.xml": f"""<w:document xmlns:w="{SCHEMAS}/wordprocessingml/2006/main">
+            <w:body><w:p><w:r><w:t>{SENTENCE}</w:t></w:r></w:p></w:body></w:document>""",
+        "docProps/core.xml": f"""<cp:coreProperties xmlns:cp="{SCHEMAS}/package/2006/metadata/core-properties"
+            xmlns:dc="http://purl.org/dc/elements/1.1/"><dc:title>Pumps</dc:title></cp:coreProperties>""",
+    }
+    with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, text in parts.items():
+            archive.writestr(name, text)
+    read(file.getvalue()).has(content=SENTENCE, title="Pumps", notes=[])
+    read(file.getvalue()[:200], kind=kind.removesuffix(".main+xml")).has(content=None).has_note("cannot read")
+
+
+def test_other_documents_get_a_note_and_other_files_do_not():
+    body = b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\0\0"
+    read(body, kind="application/msword").has(content=None).has_note("only PDF, DOCX")
+    read(body).has(content=None, notes=[])
