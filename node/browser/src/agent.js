@@ -11,6 +11,8 @@
   // How far above the end of a page its list may end.
   const FOOTER_SCREENS = 6;
   const MAX_WATCHED = 5000;
+  // Clicks on one button that bring nothing new, after which its list has ended.
+  const IDLE_CLICKS = 3;
   // How long a virtual list may take to fill one screen, and how long it must then stay as it is.
   const SCREEN_TIMEOUT_MS = 2000;
   const SCREEN_QUIET_MS = 60;
@@ -167,7 +169,7 @@
     collectRows();
     const texts = leafTexts(select("body *"));
     for (const copy of rows.copies()) leafTexts([copy, ...copy.querySelectorAll("*")], texts);
-    return watched.filter((text) => !texts.has(text)).length;
+    return watched.filter((text) => !texts.has(text) && !rows.isOutdated(text)).length;
   }
 
   const twoFrames = () => new Promise((resolve) => nextFrame(() => nextFrame(resolve)));
@@ -312,7 +314,7 @@
 
   // Judges the last click, before the next one among `matches`. Returns nothing if the step goes on.
   function review(matches, hasNavigated) {
-    const { element, href, changesBefore, among, shown } = clicks.last;
+    const { element, href, changesBefore, among, shown, size } = clicks.last;
     clicks.last = undefined;
     if (hasNavigated) {
       clicks.counts.set(element, Infinity);
@@ -329,8 +331,8 @@
     const texts = leafTexts(select("body *"));
     const known = clicks.texts.size;
     for (const text of texts) clicks.texts.add(text);
-    const isRepeat = clicks.counts.get(element) > 1;
-    if (isRepeat && clicks.texts.size === known && texts.size < shown) {
+    const isRepeat = clicks.counts.get(element) > 1 || (among === 1 && clicks.total > 1);
+    if (clicks.counts.get(element) > 1 && clicks.texts.size === known && texts.size < shown) {
       // It has closed what the first click opened.
       clicks.isDone = true;
       watched = [];
@@ -339,8 +341,13 @@
     }
     clicks.lost = Math.max(clicks.lost, countLost());
     if (changesBefore === changes && among === 1) return matches.length > 0 ? "stuck" : undefined;
-    // Tabs, and buttons that only show what the DOM has already.
-    if (isRepeat && among > 1 && clicks.texts.size === known) clicks.counts.set(element, Infinity);
+    // Tabs, a list that starts over, and buttons that only show what the DOM has already.
+    const hasGrown = clicks.texts.size > known || document.getElementsByTagName("*").length > size;
+    clicks.idle = isRepeat && !hasGrown ? clicks.idle + 1 : 0;
+    if (clicks.idle >= (among > 1 ? 1 : IDLE_CLICKS)) {
+      clicks.counts.set(element, Infinity);
+      clicks.isDone = among === 1;
+    }
   }
 
   const agent = {
@@ -361,7 +368,9 @@
     // How many texts the last step has seen that the DOM will not have.
     lost: () => Math.max(clicks?.lost ?? 0, countLost()),
 
-    startStep() {
+    startStep(isSingleClick) {
+      if (collectedAt >= 0) collectRows();
+      rows.choose(isSingleClick);
       clicks = undefined;
       watched = [];
     },
@@ -372,7 +381,7 @@
 
     // Clicks the match that has had the fewest clicks. The results are those of `Acted` in `steps.rs`.
     click(mayAct, selector, text, { repeats, hasNavigated }) {
-      clicks ??= { counts: new WeakMap(), matches: [], texts: leafTexts(select("body *")), lost: 0 };
+      clicks ??= { counts: new WeakMap(), matches: [], texts: leafTexts(select("body *")), lost: 0, idle: 0 };
       const visible = [...shownMatches(selector, text)];
       const matches = visible.filter((element) => !element.matches(":disabled, [aria-disabled=true]"));
       const verdict = clicks.last && review(matches, hasNavigated);
@@ -390,10 +399,12 @@
       }
       if (!mayAct) return "more";
       clicks.counts.set(element, fewest + 1);
+      clicks.total = (clicks.total ?? 0) + 1;
       if (repeats) {
         watch();
         const shown = leafTexts(select("body *")).size;
-        clicks.last = { element, href: location.href, changesBefore: changes, among: matches.length, shown };
+        const size = document.getElementsByTagName("*").length;
+        clicks.last = { element, href: location.href, changesBefore: changes, among: matches.length, shown, size };
       }
       press(element);
       return "acted";

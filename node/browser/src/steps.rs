@@ -43,7 +43,7 @@ type Problem = Option<String>;
 impl Driver<'_> {
     pub(crate) async fn step(&self, step: &Step, done: &mut Done) -> Result<Problem, Error> {
         done.steps.push(0);
-        self.insist::<IgnoredAny>("startStep", json!([])).await?;
+        self.insist::<IgnoredAny>("startStep", json!([matches!(step, Step::Click { max: 1, .. })])).await?;
         let problem = match step {
             Step::Wait { css, timeout } => self.wait(css, *timeout, done).await?,
             Step::Scroll { max } | Step::Click { max, .. } => self.repeat(step, *max, done).await?,
@@ -93,8 +93,7 @@ impl Driver<'_> {
                 Acted::Finished => break,
                 Acted::Disabled => {
                     if disabled_since.get_or_insert_with(Instant::now).elapsed() > DISABLED_TIMEOUT {
-                        // That is also how many lists end.
-                        self.activity.note(format!("the step `{step}` ends at a disabled element"));
+                        // That is how many lists end. A request that has failed has its own note.
                         break;
                     }
                     sleep(2 * POLL).await;

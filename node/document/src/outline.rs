@@ -67,14 +67,9 @@ fn links(html: &str, url: &Url) -> HashSet<u64> {
     targets.filter(|link| link.host() == url.host()).map(hash).collect()
 }
 
-/// Whether the rendered page shows other words than the fetched one, or has other links.
-pub fn differs(url: &Url, fetched: &str, rendered: &str) -> bool {
-    let all_words = |html| {
-        let mut all = Vec::new();
-        words(html, |word| all.extend((!word.is_empty()).then_some(word)));
-        all
-    };
-    all_words(fetched) != all_words(rendered) || links(fetched, url) != links(rendered, url)
+/// Whether the rendered page has other links than the fetched one.
+pub fn has_other_links(url: &Url, fetched: &str, rendered: &str) -> bool {
+    links(fetched, url) != links(rendered, url)
 }
 
 /// Whether a word is a figure, such as a price or a count. Many footers get their year from a script.
@@ -138,7 +133,6 @@ mod tests {
             (&article, &reviews, true),
             (&article, "<a href=/1></a><a href=/2></a><a href=/3></a>", true),
         ] {
-            assert!(differs(&url, fetched, &format!("{fetched}{added}")) && !differs(&url, fetched, fetched));
             assert_eq!(is_bare(fetched), fetched != article);
             assert_eq!(has_gained(&url, fetched, &format!("{fetched}{added}")), expected, "{added}");
         }

@@ -21,6 +21,7 @@ const DEFLATED: u8 = 1;
 const PLAIN_BYTES: usize = 4 << 10;
 /// A larger one would not fit in a message even then.
 const MAX_BYTES: usize = 1 << 20;
+const AFTER_FAILURE: &str = " !";
 /// A `gone` line leaves out a larger key.
 const MAX_KEY_BYTES: usize = 4 << 10;
 
@@ -134,7 +135,15 @@ impl Held {
     /// The URL of the next file that it needs, and an id of that need.
     pub fn next_file(&self) -> Option<(&str, String)> {
         let turn = self.turn.map(|turn| format!(" {turn}")).unwrap_or_default();
-        Some((&self.files.get(self.settled)?.url, format!("{} {}{turn}", self.id, self.settled)))
+        // The retry of a failed file must not find the requests for the next ones made already.
+        let lacks_one = self.files.iter().take(self.settled).any(|file| file.path.is_none());
+        let mark = if lacks_one { AFTER_FAILURE } else { "" };
+        Some((&self.files.get(self.settled)?.url, format!("{} {}{turn}{mark}", self.id, self.settled)))
+    }
+
+    /// Whether the item that has the need with this id lacks an earlier file.
+    pub fn has_failed_before(id: &str) -> bool {
+        id.ends_with(AFTER_FAILURE)
     }
 
     /// Takes the path of the next file, or why there is none.

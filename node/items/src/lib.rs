@@ -21,8 +21,8 @@ use dolomedes_netproto::fetch::link_header;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
 use dolomedes_rules::{
-    Content, ContentFormat, Extraction, FieldError, FileKind, Item, ListingPage, Metadata, Page, Planned,
-    Problem, Profile, Request, RuleSet,
+    Content, ContentFormat, Extraction, FieldError, FileKind, Item, ListingPage, Metadata, NaiveDate, Page,
+    Planned, Problem, Profile, Request, RuleSet, bound::Bound,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -76,7 +76,13 @@ impl RuleVersion {
 
     /// Reads and compiles a rule file.
     pub fn load(path: &Path) -> anyhow::Result<Self> {
-        Self::parse(read_rules(path)?).with_context(|| format!("in the rule file `{}`", path.display()))
+        Self::load_with(path, &[])
+    }
+
+    /// The same with the values of `--arg`.
+    pub fn load_with(path: &Path, args: &[String]) -> anyhow::Result<Self> {
+        Self::parse(with_args(&read_rules(path)?, args)?)
+            .with_context(|| format!("in the rule file `{}`", path.display()))
     }
 }
 
@@ -85,12 +91,40 @@ pub fn version_id(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..12].to_owned()
 }
 
-/// The text of a rule file, with normalised encoding and line ends.
+/// The text of a rule file with these values for its `args`, each written as `NAME=VALUE`.
+pub fn with_args(text: &str, args: &[String]) -> anyhow::Result<String> {
+    let (own, mut bound) = Bound::split(text);
+    for arg in args {
+        let (name, value) = arg.split_once('=').context("--arg needs the form NAME=VALUE")?;
+        bound.args.insert(name.trim().to_owned(), value.to_owned());
+    }
+    Ok(bound.join(own))
+}
+
+/// The `args` that [`with_args`] has given a text.
+pub fn args_of(text: &str) -> Vec<String> {
+    Bound::split(text).1.args.iter().map(|(name, value)| format!("{name}={value}")).collect()
+}
+
+/// The text of a rule file with normalised encoding and line ends, and with the CSV files that it names.
 pub fn read_rules(path: &Path) -> anyhow::Result<String> {
     let read = || {
         let limit = rules::MAX_FILE as u64;
         ensure!(path.metadata()?.len() <= limit, "it is larger than {limit} bytes; remove some rules");
-        read_text(path, limit)
+        let text = read_text(path, limit)?;
+        let (own, mut bound) = Bound::split(&text);
+        for name in rules::bound::file_names(own) {
+            let file = path.with_file_name(&name);
+            let rows =
+                read_text(&file, limit).with_context(|| format!("cannot read `{}`", file.display()))?;
+            bound.files.insert(name, rows);
+        }
+        let text = bound.join(own);
+        ensure!(
+            text.len() as u64 <= limit,
+            "with its CSV files it is larger than {limit} bytes; remove columns, or split the crawl"
+        );
+        Ok(text)
     };
     read().with_context(|| format!("cannot read the rule file `{}`", path.display()))
 }
@@ -152,6 +186,10 @@ pub struct Comparison {
     pub is_partial: bool,
     /// The `version` of the items without a key.
     pub version: Option<u64>,
+    /// The day of the round, if it is not that of the visit.
+    pub today: Option<NaiveDate>,
+    /// Why the request has given no page.
+    pub failure: Option<String>,
 }
 
 /// What was extracted from a document.
@@ -335,10 +373,14 @@ pub fn extract(
         warnings,
         depends_on_headers,
         remark,
-    } = rules::extract_response(
+    } = rules::extract_visit(
         &input.page(),
-        version.map(|_| input.parsed_headers()).as_ref(),
-        &input.request,
+        rules::Visit {
+            headers: version.map(|_| input.parsed_headers()).as_ref(),
+            request: &input.request,
+            today: with.today.or_else(|| input.fetched_at.get(..10)?.parse().ok()),
+            failure: with.failure.as_deref(),
+        },
         version.map(|version| &version.rules),
         content,
         wants_metadata,

@@ -326,6 +326,10 @@ options! {
     #[arg(long, value_name = "YAML", conflicts_with = "rules", help_heading = "Extraction")]
     #[serde(skip_serializing_if = "Option::is_none")]
     rules_text: Option<String> [since 2],
+    /// Set one of the `args` of the rules (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", help_heading = "Extraction")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    arg: Vec<String> [since 4],
     /// Add each page's content to its record
     #[arg(long, value_name = "FORMAT", help_heading = "Extraction")]
     #[serde(skip_serializing_if = "Option::is_none")]

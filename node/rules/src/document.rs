@@ -7,6 +7,7 @@ use std::{
     sync::LazyLock,
 };
 
+use chrono::NaiveDate;
 use dolomedes_document::scan::{
     CharsetHints, ContentType, Decoded, DocumentKind, Syntax, decode,
     resolve::{MAX_URL, join},
@@ -19,6 +20,7 @@ use url::Url;
 
 use super::{
     FileKind, Headers, Problem,
+    body::Converted,
     budget::{Budget, MAX_OUTPUT, MAX_WORK},
     html,
     json::{self, Embedded, Projection},
@@ -26,6 +28,8 @@ use super::{
 };
 
 const MAX_NOTES: usize = 16;
+/// About what a node of a tree takes.
+const NODE_BYTES: usize = 256;
 
 /// A fetched page.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +66,10 @@ impl Page<'_> {
     #[doc(hidden)]
     pub fn text(&self) -> String {
         Document::new(*self, &Storage::default()).decoded().text.to_string()
+    }
+
+    pub(super) fn is_script(&self) -> bool {
+        self.essence().ends_with("script") && self.essence() != "application/postscript"
     }
 
     pub(super) fn format(&self) -> Format {
@@ -137,6 +145,13 @@ pub(super) struct Storage {
     xpath: OnceCell<Result<xpath::Document, String>>,
     json: Arena<Value>,
     embedded: Arena<Embedded>,
+    fragments: Arena<Fragment>,
+}
+
+/// HTML from a value of the page.
+struct Fragment {
+    html: Html,
+    xpath: OnceCell<Result<xpath::Document, String>>,
 }
 
 pub(super) struct Document<'a> {
@@ -155,7 +170,16 @@ pub(super) struct Document<'a> {
     decoded: OnceCell<Decoded<'a>>,
     base: OnceCell<Url>,
     embedded: RefCell<HashMap<String, &'a Embedded>>,
+    /// By their text, and by the address of either of their trees.
+    fragments: RefCell<HashMap<String, &'a Fragment>>,
+    trees: RefCell<HashMap<usize, &'a Fragment>>,
     notes: RefCell<Vec<(Problem, String)>>,
+    /// For the user. They do not make the results incomplete.
+    pub warnings: RefCell<Vec<String>>,
+    /// The day of the round.
+    pub today: Option<NaiveDate>,
+    /// See [`html::Parsed::forms`].
+    forms: OnceCell<Vec<html::FormRange>>,
 }
 
 impl<'a> Document<'a> {
@@ -176,7 +200,39 @@ impl<'a> Document<'a> {
             decoded: OnceCell::new(),
             base: OnceCell::new(),
             embedded: RefCell::default(),
+            fragments: RefCell::default(),
+            trees: RefCell::default(),
             notes: RefCell::default(),
+            warnings: RefCell::default(),
+            today: None,
+            forms: OnceCell::new(),
+        }
+    }
+
+    /// The page with another text in place of its body.
+    pub(super) fn converted(
+        page: Page<'a>,
+        storage: &'a Storage,
+        format: Format,
+        converted: Converted,
+    ) -> Self {
+        let document = Self { format, ..Self::new(page, storage) };
+        let empty = decode(&[], CharsetHints { header: Some("utf-8"), ..CharsetHints::default() });
+        _ = document.decoded.set(Decoded {
+            text: converted.text.into(),
+            replaced: converted.is_garbled,
+            ..empty
+        });
+        if let Some(note) = converted.note {
+            document.note(&note);
+        }
+        document
+    }
+
+    pub(super) fn warn(&self, warning: String) {
+        let mut warnings = self.warnings.borrow_mut();
+        if warnings.len() < MAX_NOTES && !warnings.contains(&warning) {
+            warnings.push(warning);
         }
     }
 
@@ -218,12 +274,51 @@ impl<'a> Document<'a> {
 
     pub(super) fn html(&self) -> &'a Html {
         self.storage.html.get_or_init(|| {
-            let (html, limit) = html::parse(&self.decoded().text, self.syntax());
+            let html::Parsed { html, limit, forms } = html::parse_page(&self.decoded().text, self.syntax());
+            _ = self.forms.set(forms);
             if let Some(limit) = limit {
                 self.note(limit);
             }
             html
         })
+    }
+
+    /// What the parser has noted about the forms in the tree of `node`.
+    pub(super) fn form_ranges(&self, node: NodeRef<'a, scraper::Node>) -> &[html::FormRange] {
+        self.forms.get().filter(|_| self.fragment_with(node.tree()).is_none()).map_or(&[], Vec::as_slice)
+    }
+
+    /// The text of a node as a document of its own.
+    pub(super) fn embedded_html(&self, node: &Node<'a>) -> Result<Node<'a>, String> {
+        let text = self.text(node)?;
+        let known = self.fragments.borrow().get(&*text).copied();
+        if let Some(fragment) = known {
+            return Ok(Node::Html(fragment.html.tree.root()));
+        }
+        // Outside a table, the parser would drop the tags of rows and cells.
+        let start = text.trim_start().get(..3).unwrap_or_default().to_ascii_lowercase();
+        let table = if matches!(&*start, "<tr" | "<td" | "<th" | "<tb") { "<table>" } else { "" };
+        let (html, limit) = html::parse(&format!("<!doctype html><body>{table}{text}"), Syntax::Html);
+        if let Some(limit) = limit {
+            self.note(limit);
+        }
+        self.json_memory.spend(2 * text.len() + NODE_BYTES * html.tree.nodes().len())?;
+        let fragment = &*self.storage.fragments.alloc(Fragment { html, xpath: OnceCell::new() });
+        self.fragments.borrow_mut().insert(text.into_owned(), fragment);
+        self.trees.borrow_mut().insert(address(&fragment.html.tree), fragment);
+        Ok(Node::Html(fragment.html.tree.root()))
+    }
+
+    fn fragment_with<T>(&self, tree: &T) -> Option<&'a Fragment> {
+        self.trees.borrow().get(&address(tree)).copied()
+    }
+
+    fn xpath_of(&self, node: NodeRef<'a, scraper::Node>) -> Result<&'a xpath::Document, String> {
+        let Some(fragment) = self.fragment_with(node.tree()) else { return self.xpath() };
+        let build = || xpath::Document::from_html(&fragment.html).map_err(|error| error.to_string());
+        let tree = fragment.xpath.get_or_init(build).as_ref().map_err(String::clone)?;
+        self.trees.borrow_mut().insert(address(tree), fragment);
+        Ok(tree)
     }
 
     fn xpath(&self) -> Result<&'a xpath::Document, String> {
@@ -252,7 +347,10 @@ impl<'a> Document<'a> {
     pub(super) fn as_html(&self, node: &Node<'a>) -> Option<NodeRef<'a, scraper::Node>> {
         match node {
             Node::Html(node) => Some(*node),
-            Node::XPath(tree, node) => tree.html_id(*node).and_then(|id| self.html().tree.get(id)),
+            Node::XPath(tree, node) => {
+                let id = tree.html_id(*node)?;
+                self.fragment_with(*tree).map_or_else(|| self.html(), |fragment| &fragment.html).tree.get(id)
+            }
             _ => None,
         }
     }
@@ -263,7 +361,7 @@ impl<'a> Document<'a> {
     ) -> Result<Option<(&'a xpath::Document, xpath::Node)>, String> {
         Ok(match node {
             Node::Html(node) => {
-                let tree = self.xpath()?;
+                let tree = self.xpath_of(*node)?;
                 let node =
                     if node.value().is_document() { Some(tree.root()) } else { tree.node_of(node.id()) };
                 node.map(|node| (tree, node))
@@ -338,4 +436,8 @@ impl<'a> Document<'a> {
     pub(super) fn resolve(&self, reference: &str) -> Result<Url, url::ParseError> {
         join(reference, self.base(), self.decoded().encoding)
     }
+}
+
+fn address<T>(value: &T) -> usize {
+    std::ptr::from_ref(value).addr()
 }

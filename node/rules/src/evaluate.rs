@@ -1,20 +1,22 @@
 //! Applies rules to a page.
 
+use chrono::NaiveDate;
 use dolomedes_document::url::action;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Content, Data, Ending, Extraction, Follow, Headers, Item, Metadata, Problem, RuleCounts, RuleSet,
+    body::{Converted, Reading, Syntax},
     content,
     document::{Document, Format, Node, Page, Storage},
-    fields::{Members, Outcome},
+    fields::{Members, Outcome, without_helpers},
     follow::Requests,
     output::{Results, UNDECODABLE, string_size},
     paging::{link_hashes, selected_hash},
-    request::{Planned, Request},
+    request::{Planned, Request, start::globals},
     rule::{Rule, Source},
     select::Flow,
-    template::Variables,
+    template::{Template, Variables},
 };
 
 /// Output bytes reserved for an item's id, timestamp and keys.
@@ -39,23 +41,112 @@ pub fn extract_response(
     content: Option<Content>,
     wants_metadata: bool,
 ) -> Results {
+    extract_visit(
+        page,
+        Visit { headers, request, today: None, failure: None },
+        rules,
+        content,
+        wants_metadata,
+    )
+}
+
+/// How a page was fetched.
+#[derive(Clone, Copy)]
+pub struct Visit<'a> {
+    /// `None` for a saved page.
+    pub headers: Option<&'a Headers>,
+    /// What a rule has added to the request.
+    pub request: &'a Request,
+    /// The day of the round.
+    pub today: Option<NaiveDate>,
+    /// Why there is no page. Only rules with `keep-failed` then give an item.
+    pub failure: Option<&'a str>,
+}
+
+/// As [`extract_response`], with all that is known about the visit.
+pub fn extract_visit(
+    page: &Page<'_>,
+    visit: Visit<'_>,
+    rules: Option<&RuleSet>,
+    content: Option<Content>,
+    wants_metadata: bool,
+) -> Results {
     let storage = Storage::default();
     let mut document = Document::new(*page, &storage);
-    document.headers = headers;
-    let mut results =
-        rules.map(|rules| Evaluator { document: &document, request }.run(rules)).unwrap_or_default();
+    (document.headers, document.today) = (visit.headers, visit.today);
+    let mut results = rules.map(|rules| apply(&document, visit, rules)).unwrap_or_default();
     results.extraction.content = content.and_then(|content| content::render(&document, content));
     results.remark = document.remark.get();
     results.metadata = wants_metadata.then(|| Metadata::of(&document));
     results.problems = document.take_notes();
     results.extraction.notes = results.problems.iter().map(|(_, note)| note.clone()).collect();
-    results.depends_on_headers = document.depends_on_headers.get();
     if document.is_garbled()
         && let Some(part) = garbled_part(&results)
     {
         results.problems.push((Problem::Encoding, format!("{part}: {UNDECODABLE}")));
     }
     results
+}
+
+/// Runs the rules on the page, or on its body in the format that one of them asks for.
+fn apply<'a>(
+    document: &'a Document<'a>,
+    Visit { request, failure, .. }: Visit<'a>,
+    set: &RuleSet,
+) -> Results {
+    if let Some(cause) = failure {
+        return Evaluator { document, request }.keep_failed(set, cause);
+    }
+    let conversion = set.reading(&document.page, request).map(|rule| convert(document, rule));
+    let (format, converted) = match conversion {
+        None | Some(Ok(None)) => return Evaluator { document, request }.run(set),
+        Some(Ok(Some(converted))) => converted,
+        Some(Err(cause)) => {
+            // As for an error page in a listing, another attempt may get the right body.
+            document.note_as(
+                if request.paging.is_some() { Problem::Unexpected } else { Problem::Document },
+                &cause,
+            );
+            return Results::default();
+        }
+    };
+    let storage = Storage::default();
+    let mut own = Document::converted(document.page, &storage, format, converted);
+    (own.headers, own.today) = (document.headers, document.today);
+    let results = Evaluator { document: &own, request }.run(set);
+    for (problem, note) in own.take_notes() {
+        document.note_as(problem, &note);
+    }
+    results
+}
+
+/// `None` for a script that the rule has not asked for and cannot read.
+fn convert<'a>(document: &'a Document<'a>, rule: &Rule) -> Result<Option<(Format, Converted)>, String> {
+    let reading = rule.reading.clone().unwrap_or(Reading { syntax: Syntax::Script, unzip: None });
+    let mut converted = reading.convert(&document.page)?;
+    if reading.syntax != Syntax::Script {
+        return Ok(Some((reading.syntax.format(), converted)));
+    }
+    let embedded = document.embedded_json(&Node::Text(converted.text.into()))?;
+    let mut sources = [&rule.within, &rule.each].into_iter().flatten().collect::<Vec<_>>();
+    if sources.is_empty() {
+        sources.extend(rule.fields.iter().flat_map(|field| &field.sources));
+        sources.extend(rule.follow.iter().flat_map(|link| link.sources()));
+    }
+    let has_match = |value: &&'a serde_json::Value| {
+        let select =
+            |source: &&Source| source.selector.select(document, &Node::Json(value), &mut |_| Ok(Flow::Stop));
+        sources.iter().any(|source| select(source) == Ok(Flow::Stop))
+    };
+    let is_asked_for = rule.reading.is_some();
+    // The last page of a listing has no match.
+    let Some(value) =
+        embedded.values.iter().find(has_match).or(embedded.values.first().filter(|_| is_asked_for))
+    else {
+        return if is_asked_for { Err(embedded.error.clone().unwrap_or_default()) } else { Ok(None) };
+    };
+    converted.text = value.to_string();
+    Ok(Some((Format::Json, converted)))
 }
 
 /// Names the first result that has undecodable text.
@@ -135,8 +226,10 @@ impl<'a> Evaluator<'a> {
             }
             is_expected
         });
+        let globals = globals(document.today, &set.args);
+        let globals = Variables { own: &globals, outer: None };
         let own = self.request.page_variables(document.page.url);
-        let variables = Variables { own: &own, outer: None };
+        let variables = globals.with(&own);
         let mut found: Vec<Found> = rules.iter().map(|_| Found::default()).collect();
         if let Some(root) = &root {
             // Links come first, so that a page whose items reach a limit does not end the pagination.
@@ -195,7 +288,36 @@ impl<'a> Evaluator<'a> {
         results.extraction.follow =
             plain.into_iter().map(|it| Follow { url: it.url, priority: it.priority }).collect();
         results.requests = built;
+        results.warnings.extend(document.warnings.take());
+        // The same body may give other results on another day.
+        results.depends_on_headers =
+            document.depends_on_headers.get() || set.uses_today && !results.filled.is_empty();
         results
+    }
+
+    /// The items of a request that has failed, which have only what it carries.
+    fn keep_failed(&self, set: &RuleSet, cause: &str) -> Results {
+        let url = self.document.page.url;
+        let globals = globals(self.document.today, &set.args);
+        let globals = Variables { own: &globals, outer: None };
+        let own = self.request.page_variables(url);
+        let variables = globals.with(&own);
+        let mut found = Found::default();
+        for rule in set.rules.iter().filter(|rule| rule.keeps_failed_request(url, self.request)) {
+            let mut outcome = Outcome::default();
+            outcome.fail("", format!("the page could not be fetched: {cause}"));
+            let Ok(members) = self.object(&rule.fields, &Node::Text("".into()), &variables, &mut outcome)
+            else {
+                continue;
+            };
+            let holds =
+                |when: &Template| when.holds(&variables.with(&members), &self.document.work) != Ok(false);
+            if rule.emits && rule.when.as_ref().is_none_or(holds) {
+                self.report(rule, self.emit(rule, (0, members), outcome, true, &mut found));
+            }
+        }
+        let extraction = Extraction { items: found.items, ..Extraction::default() };
+        Results { extraction, ..Results::default() }
     }
 
     pub(super) fn report<T>(&self, rule: &Rule, result: Result<T, String>) {
@@ -292,6 +414,7 @@ impl<'a> Evaluator<'a> {
         is_wanted: bool,
         found: &mut Found,
     ) -> Result<(), String> {
+        let members = without_helpers(&rule.fields, members);
         if is_wanted {
             found.filled.resize(members.len(), 0);
             for (count, (name, value)) in found.filled.iter_mut().zip(&members) {

@@ -45,10 +45,10 @@ impl RuleSet {
     pub fn profiles(&self) -> Vec<Profile> {
         let mut profiles = Vec::new();
         for rule in &self.rules {
-            let written = if rule.emits { &rule.fields[..] } else { &[] };
+            let written = rule.written_fields().filter(|_| rule.emits);
             profiles.push(Profile {
                 name: rule.name.clone(),
-                fields: written.iter().map(|field| field.name.to_string()).collect(),
+                fields: written.map(|field| field.name.to_string()).collect(),
                 key: rule.key.clone(),
                 has_each: !rule.each.is_empty(),
                 checks_pages: !rule.expect.page.is_empty(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::convert::Conversion;
+use super::convert::{Conversion, Type};
 use super::document::Node;
 use super::evaluate::Evaluator;
 use super::output::json_size;
@@ -15,6 +15,8 @@ use super::values::Reader;
 use super::{Data, FieldError};
 
 pub(super) type Members = Vec<(Arc<str>, Data)>;
+
+pub(super) const THEN_MAKES_URL: &str = "with `type: url`, the result of `then` is resolved as a link again; to keep a part of a URL, replace `type: url` by `attr: href`";
 
 /// What happened to the fields of one item.
 #[derive(Clone, Default)]
@@ -48,7 +50,7 @@ impl<'a> Evaluator<'a> {
             let mut value = match &field.template {
                 Some(template) => self.computed(field, template, &variables, outcome),
                 None if field.sources.is_empty() && !field.fields.is_empty() => {
-                    Some(Data::Object(self.object(&field.fields, context, &variables, outcome)?))
+                    Some(self.nested(field, context, &variables, outcome)?)
                 }
                 None => self.field(field, context, &variables, outcome),
             };
@@ -72,6 +74,27 @@ impl<'a> Evaluator<'a> {
         Ok(members)
     }
 
+    fn nested(
+        &self,
+        field: &Field,
+        context: &Node<'a>,
+        outer: &Variables<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<Data, String> {
+        Ok(Data::Object(without_helpers(&field.fields, self.object(&field.fields, context, outer, outcome)?)))
+    }
+
+    /// Applies `replace` and `type`.
+    fn convert(&self, field: &Field, mut value: Value, is_json_ld: bool) -> Result<Value, String> {
+        for replacement in &field.replacements {
+            value = replacement.apply(value, &self.document.work)?;
+        }
+        match is_json_ld.then(|| field.conversion.json_ld_number(&value)).flatten() {
+            Some(number) => Ok(number),
+            None => field.conversion.apply(value, self.document),
+        }
+    }
+
     /// The value of `template` or `then`, as the field's type.
     fn computed(
         &self,
@@ -84,9 +107,13 @@ impl<'a> Evaluator<'a> {
             _ if field.all => Ok(value),
             // `then` gets a date that has left its `format` already.
             kind if field.then.is_some() => {
-                Conversion { kind, locale: field.conversion.locale, format: None }.apply(value, self.document)
+                let is_word = |text: &str| !text.is_empty() && !text.contains(['/', '?']);
+                if kind == Some(Type::Url) && value.as_str().is_some_and(is_word) {
+                    self.document.warn(format!("field `{}`: {THEN_MAKES_URL}", field.path));
+                }
+                Conversion { format: None, ..field.conversion }.apply(value, self.document)
             }
-            _ => field.conversion.apply(value, self.document),
+            _ => self.convert(field, value, false),
         };
         let value = template.evaluate(variables, &self.document.work).transpose()?;
         value
@@ -122,18 +149,13 @@ impl<'a> Evaluator<'a> {
             };
             let result = self.matches(source, context, field.all, &mut |node| {
                 if !field.fields.is_empty() {
-                    return Ok(accept(Ok(Data::Object(self.object(
-                        &field.fields,
-                        &node,
-                        variables,
-                        outcome,
-                    )?))));
+                    return Ok(accept(Ok(self.nested(field, &node, variables, outcome)?)));
                 }
                 let reader =
                     Reader { regex: source.regex.as_ref(), kind: field.conversion.kind, trim: field.trim };
                 reader.read(self.document, &node, |value| {
                     outcome.found |= !node.is_empty() && !source.selector.reads_headers();
-                    match field.conversion.apply(value, self.document) {
+                    match self.convert(field, value, source.is_json_ld) {
                         Ok(value) => Ok(accept(Ok(self.charge(value)?))),
                         Err(error) => Ok(accept(Err(error))),
                     }
@@ -169,4 +191,11 @@ impl<'a> Evaluator<'a> {
             node => visit(node),
         })
     }
+}
+
+/// The members whose fields are written.
+pub(super) fn without_helpers(fields: &[Field], mut members: Members) -> Members {
+    let mut fields = fields.iter();
+    members.retain(|_| fields.next().is_none_or(|field| field.emits));
+    members
 }

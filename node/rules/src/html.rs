@@ -31,12 +31,39 @@ const TOO_LARGE: &str = "the HTML has more than 1,000,000 nodes; the rest of the
 const TOO_SLOW: &str = "the HTML has too many unclosed elements; the rest of the page was ignored";
 const TOO_WIDE: &str = "an HTML tag has more than 512 attributes; the rest of the page was ignored";
 
+pub(super) struct Parsed {
+    pub html: Html,
+    /// The one that truncated it.
+    pub limit: Option<&'static str>,
+    /// In document order.
+    pub forms: Vec<FormRange>,
+}
+
+/// The nodes that were created between the tags of a form. They belong to it even if another end tag has closed its element.
+#[derive(Clone, Copy)]
+pub(super) struct FormRange {
+    pub form: NodeId,
+    /// `None` without an end tag.
+    pub last: Option<NodeId>,
+}
+
 /// Returns the tree, and the limit that truncated it, if any.
 pub(super) fn parse(text: &str, syntax: Syntax) -> (Html, Option<&'static str>) {
+    let Parsed { html, limit, .. } = parse_page(text, syntax);
+    (html, limit)
+}
+
+pub(super) fn parse_page(text: &str, syntax: Syntax) -> Parsed {
     // Without scripting, the content of `noscript` is markup.
     let options = TreeBuilderOpts { scripting_enabled: false, ..Default::default() };
     let builder = TreeBuilder::new(HtmlTreeSink::new(Html::new_document()), options);
-    let guard = Guard { builder, syntax, usage: RefCell::default(), limit: Cell::new(None) };
+    let guard = Guard {
+        builder,
+        syntax,
+        usage: RefCell::default(),
+        limit: Cell::new(None),
+        forms: RefCell::default(),
+    };
     let tokenizer = Tokenizer::new(guard, TokenizerOpts { discard_bom: false, ..Default::default() });
     let guard = &tokenizer.sink;
     let input = BufferQueue::default();
@@ -57,12 +84,13 @@ pub(super) fn parse(text: &str, syntax: Syntax) -> (Html, Option<&'static str>) 
     }
     tokenizer.end();
     let limit = guard.limit.get();
+    let forms = guard.forms.take();
     let mut html = tokenizer.sink.builder.sink.finish();
     if text.contains("<template data-dolomedes=") {
         unwrap_guards(&mut html);
     }
     let pruned = prune(&mut html);
-    (html, limit.or(pruned.then_some(TOO_DEEP)))
+    Parsed { html, limit: limit.or(pruned.then_some(TOO_DEEP)), forms }
 }
 
 /// A rendered page has a template around each element that the parser would otherwise move, such as a `div` in a `p`.
@@ -151,6 +179,7 @@ struct Guard {
     syntax: Syntax,
     usage: RefCell<Usage>,
     limit: Cell<Option<&'static str>>,
+    forms: RefCell<Vec<FormRange>>,
 }
 
 #[derive(Default)]
@@ -164,6 +193,24 @@ struct Usage {
 }
 
 impl Guard {
+    /// Follows the tree builder's form element pointer, which it does not pass on.
+    fn process_form(&self, tag: Tag, line: u64) -> TokenSinkResult<NodeId> {
+        let newest = || self.builder.sink.0.borrow().tree.nodes().next_back().map(|node| node.id());
+        let before = newest();
+        let is_start = tag.kind == TagKind::StartTag;
+        let result = self.builder.process_token(Token::TagToken(tag), line);
+        let mut forms = self.forms.borrow_mut();
+        if let Some(open) = forms.last_mut().filter(|range| range.last.is_none())
+            && (!is_start || newest() != before)
+        {
+            open.last = before;
+        }
+        if let Some(form) = newest().filter(|node| is_start && Some(*node) != before) {
+            forms.push(FormRange { form, last: None });
+        }
+        result
+    }
+
     fn admit(&self, token: &Token) -> Result<(), &'static str> {
         let usage = &mut *self.usage.borrow_mut();
         usage.tokens += 1;
@@ -220,6 +267,7 @@ impl TokenSink for Guard {
                 let _ = self.builder.process_token(Token::TagToken(start), line);
                 self.builder.process_token(Token::TagToken(end), line)
             }
+            Token::TagToken(tag) if &*tag.name == "form" => self.process_form(tag, line),
             token => self.builder.process_token(token, line),
         }
     }

@@ -7,6 +7,8 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod body;
+pub mod bound;
 mod budget;
 mod compile;
 mod content;
@@ -41,10 +43,15 @@ mod yaml;
 #[cfg(test)]
 mod tests;
 
+pub use chrono::NaiveDate;
 pub use content::{Content, ContentFormat, filter};
 pub use document::Page;
-pub use draft::draft;
-pub use evaluate::{extract, extract_response};
+pub use draft::{
+    draft,
+    learn::draft_from_examples,
+    repair::{Repair, Sample, repair},
+};
+pub use evaluate::{Visit, extract, extract_response, extract_visit};
 pub use expect::{Bounds, Profile};
 pub use file_kind::FileKind;
 pub use listing::{Ending, Layout, ListingPage};

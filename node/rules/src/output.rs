@@ -34,7 +34,7 @@ pub struct Results {
     pub left_out: Vec<u32>,
     /// For the user. They do not make the results incomplete.
     pub warnings: Vec<String>,
-    /// Whether a rule has used the response's headers.
+    /// Whether a rule has used the response's headers, or the day.
     pub depends_on_headers: bool,
     /// A note on the content that reports no loss.
     pub remark: Option<&'static str>,

@@ -2,11 +2,13 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use chrono::NaiveDate;
 use dolomedes_document::url::pattern::any_spelling;
 use serde_json::Value;
 use url::Url;
 
-use super::convert::Conversion;
+use super::body::Reading;
+use super::convert::{Conversion, Replacement};
 use super::document::{Format, Page};
 use super::expect::Expect;
 use super::json::Projection;
@@ -14,7 +16,7 @@ use super::pattern::Regex;
 use super::render::Rendering;
 use super::request::paginate::Paginate;
 use super::request::plan::{Parameter, Plan, UrlTemplate};
-use super::request::start::Start;
+use super::request::start::{ANY_DAY, Start, globals};
 use super::select::Selector;
 use super::template::Template;
 use super::{Item, Planned, Request, RuleError, compile};
@@ -34,6 +36,11 @@ pub struct RuleSet {
     pub(super) headers: BTreeSet<String>,
     /// The parts of a JSON page that any rule can read.
     pub(super) projection: Projection,
+    /// An object.
+    pub(super) args: Value,
+    pub(super) start_uses_today: bool,
+    /// Whether the results of a page depend on the day.
+    pub(super) uses_today: bool,
 }
 
 /// The name of the threads that run extraction. A panic on one of them is caught and need not end the process.
@@ -96,6 +103,38 @@ impl RuleSet {
     pub fn applies_to(&self, page: &Page<'_>, request: &Request) -> bool {
         let format = page.format();
         self.rules.iter().any(|rule| rule.applies(page, format, request))
+            || self.reading(page, request).is_some()
+    }
+
+    /// The rule that says how to read the body, or that may find JSON in a script.
+    pub(super) fn reading(&self, page: &Page<'_>, request: &Request) -> Option<&Rule> {
+        let meant = || self.rules.iter().filter(|rule| rule.is_meant(request) && rule.filter.accepts(page));
+        if self.rules.iter().all(|rule| rule.reading.is_none()) && !page.is_script() {
+            return None;
+        }
+        let may_read_script =
+            |rule: &&Rule| page.is_script() && page.format() != Format::Json && rule.reads(Format::Json);
+        meant().find(|rule| rule.reading.is_some()).or_else(|| meant().find(may_read_script))
+    }
+
+    /// Whether a rule may read the body of a response, whatever its type.
+    #[doc(hidden)]
+    pub fn reads_any_body(&self, url: &Url, request: &Request) -> bool {
+        self.rules
+            .iter()
+            .any(|rule| rule.reading.is_some() && rule.is_meant(request) && rule.filter.accepts_url(url))
+    }
+
+    /// Whether a request gives an item even if it fails.
+    #[doc(hidden)]
+    pub fn keeps_failed(&self, url: &Url, request: &Request) -> bool {
+        self.rules.iter().any(|rule| rule.keeps_failed_request(url, request))
+    }
+
+    /// Whether anything in it depends on the day.
+    #[doc(hidden)]
+    pub fn uses_today(&self) -> bool {
+        self.uses_today || self.start_uses_today
     }
 
     /// Whether a request names this rule, so that it runs only on such pages.
@@ -130,11 +169,29 @@ impl RuleSet {
         self.follow_only && self.sitemaps.is_none()
     }
 
-    /// The requests of `start`.
+    /// Whether it has `start`.
+    #[doc(hidden)]
+    pub fn has_start(&self) -> bool {
+        !self.start.is_empty()
+    }
+
+    /// The requests of `start` on some day.
     #[doc(hidden)]
     pub fn start(&self) -> impl Iterator<Item = Planned> {
         // Each was built once when the file was compiled.
-        self.start.iter().flat_map(|start| start.requests(Start::budget())).flatten()
+        self.start_on(ANY_DAY).flatten()
+    }
+
+    /// The same on a given day.
+    #[doc(hidden)]
+    pub fn start_on(&self, today: Option<NaiveDate>) -> impl Iterator<Item = Result<Planned, String>> {
+        self.start.iter().flat_map(move |start| {
+            let (requests, error) = match start.requests(globals(today, &self.args), Start::budget()) {
+                Ok(requests) => (Some(requests), None),
+                Err(error) => (None, Some(Err(error))),
+            };
+            requests.into_iter().flatten().chain(error)
+        })
     }
 
     /// The values of the item's key, if its rule has one and none is missing.
@@ -148,7 +205,7 @@ impl RuleSet {
     #[doc(hidden)]
     pub fn downloads(&self) -> impl Iterator<Item = (&str, usize)> {
         self.rules.iter().flat_map(|rule| {
-            let fields = rule.fields.iter().enumerate().filter(|(_, field)| field.download);
+            let fields = rule.written_fields().enumerate().filter(|(_, field)| field.download);
             fields.map(|(position, _)| (rule.name.as_str(), position))
         })
     }
@@ -158,6 +215,9 @@ impl RuleSet {
 pub(super) struct Rule {
     pub name: String,
     pub filter: Filter,
+    pub reading: Option<Reading>,
+    /// Whether a request that fails gives an item of what it carries.
+    pub keeps_failed: bool,
     /// Whether a request names it. It then runs only on the responses to such requests.
     pub is_named: bool,
     /// What `each` selects from; empty for the page.
@@ -199,6 +259,11 @@ pub(super) struct Field {
     /// Whether its value may be computed from the page's URL.
     pub reads_page_url: bool,
     pub download: bool,
+    /// Otherwise only templates see it.
+    pub emits: bool,
+    /// The name of the carried value that it is, and whose type it has.
+    pub carried: Option<String>,
+    pub replacements: Vec<Replacement>,
     pub all: bool,
     pub required: bool,
     pub trim: Option<bool>,
@@ -210,6 +275,8 @@ pub(super) struct Field {
 pub(super) struct Source {
     pub selector: Box<dyn Selector>,
     pub regex: Option<Regex>,
+    /// Whether its numbers have a decimal point, whatever the locale.
+    pub is_json_ld: bool,
 }
 
 /// An entry of `follow`.
@@ -264,7 +331,15 @@ impl Rule {
         self.is_meant(request) && (self.reads(format) || self.reads_nothing()) && self.filter.accepts(page)
     }
 
-    fn reads(&self, format: Format) -> bool {
+    pub(super) fn keeps_failed_request(&self, url: &Url, request: &Request) -> bool {
+        self.keeps_failed && self.is_meant(request) && self.filter.accepts_url(url)
+    }
+
+    pub(super) fn written_fields(&self) -> impl Iterator<Item = &Field> {
+        self.fields.iter().filter(|field| field.emits)
+    }
+
+    pub(super) fn reads(&self, format: Format) -> bool {
         let has_items = match [&self.within, &self.each].into_iter().find(|sources| !sources.is_empty()) {
             Some(sources) => reads(sources, format),
             None => self.fields.iter().chain(&self.parent_fields).any(|field| field.reads(format)),

@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde_json::Value;
 
 use super::convert::Type;
-use super::document::{Document, Format, Node};
+use super::document::{Document, Node};
 use super::output::json_size;
 use super::pattern::Regex;
 use super::reading::Reading;
@@ -58,7 +58,7 @@ impl Reader<'_> {
             (_, Some(Type::Url), _) => match html::reference(|name| node.attribute(name)) {
                 Some(reference) => (reference, false),
                 // The label of a disabled link is not a URL, but the text of RSS's `<link>` is.
-                None if document.format == Format::Html && node.is_element() && regex.is_none() => {
+                None if element.is_some() && regex.is_none() => {
                     return Ok(Flow::Continue);
                 }
                 None => (document.text(node)?, false),

@@ -102,6 +102,13 @@ impl Yaml {
         self.entries().find(|(name, _)| *name == key).map(|(_, value)| value)
     }
 
+    /// The line and column of a key of a mapping, from 1.
+    pub(super) fn key_position(&self, key: &str) -> Option<(usize, usize)> {
+        let Shape::Map(entries) = &self.0.value else { return None };
+        let at = entries.iter().find(|(name, _)| name.value == key)?.0.referenced;
+        Some((usize::try_from(at.line()).ok()?.max(1), usize::try_from(at.column()).ok()?.max(1)))
+    }
+
     pub(super) fn is_list(&self) -> bool {
         matches!(self.0.value, Shape::List(_))
     }

@@ -33,6 +33,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 pub(super) struct ExtractArgs {
+    /// Set one of the `args` of the rules (repeatable)
+    #[arg(long, value_name = "NAME=VALUE")]
+    arg: Vec<String>,
     /// Rule file
     #[arg(long, value_name = "FILE")]
     rules: PathBuf,
@@ -49,7 +52,7 @@ pub(super) struct ExtractArgs {
 
 /// Runs the command.
 pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
-    let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
+    let version = Arc::new(RuleVersion::load_with(&args.rules, &args.arg).map_err(Usage)?);
     version.rules.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
     if version.rules.downloads().next().is_some() {
         eprintln!("warning: nothing is fetched, so fields with `download` keep their URLs");

@@ -45,6 +45,15 @@ def test_click_opens_every_toggle():
     result.record(site.url()).has(notes=[])
 
 
+def test_sections_that_close_each_other_are_all_kept():
+    script = """const buttons = [...document.querySelectorAll('button')];
+    buttons.forEach((button, n) => button.onclick = () => buttons.forEach(other =>
+      other.nextSibling.innerHTML = other == button ? `<p class=row><b>Answer ${n}</b>` : ''));"""
+    sections = "".join(f"<section><button>Question {n}</button><div></div></section>" for n in range(4))
+    _, _, names = run_steps({"/": app(script, sections)}, {"click": "button"})
+    assert names == [f"Answer {n}" for n in range(4)]
+
+
 def test_cards_that_navigate_are_followed():
     script = """const ways = [url => location = url, url => open(url), url => location.assign(url)];
     document.querySelectorAll('.row').forEach((card, n) => card.onclick = () => ways[n]('/p' + n))"""

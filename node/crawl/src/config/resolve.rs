@@ -103,13 +103,17 @@ pub fn job(
          --politeness-by"
     );
     if options.rules.is_none() && options.rules_text.is_none() {
+        ensure!(options.arg.is_empty(), "--arg sets a value in the rules; add --rules");
         ensure!(!options.accept_gone, "--accept-gone applies to items; add --rules");
         ensure!(!options.only_changes, "--only-changes selects items; add --rules");
         ensure!(options.change_by != Some(ChangeBy::Items), "--change-by items compares items; add --rules");
     }
     let version = match (&options.rules, &options.rules_text) {
-        (Some(path), _) => Some(RuleVersion::load(path)?),
-        (None, text) => text.clone().map(RuleVersion::parse).transpose().context("in --rules-text")?,
+        (Some(path), _) => Some(RuleVersion::load_with(path, &options.arg)?),
+        (None, Some(text)) => Some(
+            RuleVersion::parse(dolomedes_items::with_args(text, &options.arg)?).context("in --rules-text")?,
+        ),
+        (None, None) => None,
     };
     let render =
         RenderConfig::resolve(&options.rendering, options.screenshot, version.as_ref().map(|it| &it.rules))?;
@@ -146,7 +150,7 @@ fn extraction(options: &JobOptions, version: Option<RuleVersion>) -> ExtractConf
 
 /// Refuses a job that has neither seeds nor rules with `start`.
 pub fn require_start(config: &CrawlConfig) -> anyhow::Result<()> {
-    let has_start = |text: &String| RuleSet::parse(text).is_ok_and(|rules| rules.start().next().is_some());
+    let has_start = |text: &String| RuleSet::parse(text).is_ok_and(|rules| rules.has_start());
     if !config.job.seeds.is_empty() || config.extract.rules.as_ref().is_some_and(has_start) {
         return Ok(());
     }

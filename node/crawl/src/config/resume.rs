@@ -54,7 +54,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["metadata"], Warns(|it| switch(it.extract.metadata))),
     // Adding or removing the rules is also checked by the output.
     (
-        &["rules", "rules-text"],
+        &["rules", "rules-text", "arg"],
         Warns(|it| {
             it.extract.rules.as_ref().map_or(String::new(), |text| format!("version {}", version_id(text)))
         }),

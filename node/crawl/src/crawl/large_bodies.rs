@@ -40,6 +40,11 @@ impl LargeBodies {
             return None;
         }
         let is_download = plan.request().download.is_some();
+        if !is_download
+            && extractor.current().is_some_and(|it| it.rules.reads_any_body(&plan.work.url, plan.request()))
+        {
+            return None;
+        }
         let reads = if is_download {
             Reads::Nothing
         } else if extractor.may_read(plan) {

@@ -278,7 +278,8 @@ async fn work_on(
         .transpose()?;
     let extractor = Arc::new(Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
     let version = extractor.current();
-    let roots = version.iter().flat_map(|version| start::roots(&version.rules)).collect::<Vec<_>>();
+    let today = extractor.day_of_current_round().await?;
+    let roots = version.iter().flat_map(|version| start::roots(&version.rules, today)).collect::<Vec<_>>();
     let seeds = [&config.job.seeds[..], &roots].concat();
     let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);
     if let Some(hosts) = frontier.shared_hosts() {
@@ -297,7 +298,8 @@ async fn work_on(
     attached.spec.seeds.extend(roots);
     let scope_seeds = attached.spec.seeds.clone();
     let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
-        open::open(frontier, dirs, attached, config, version.as_deref(), &watch, clock).await?;
+        open::open(frontier, dirs, attached, config, version.as_deref().map(|it| (it, today)), &watch, clock)
+            .await?;
     let delivery = supervisor.outputs.clone();
     let end = if already_finished {
         Ok(End::Finished)
@@ -351,6 +353,7 @@ async fn work_on(
             worker: dirs.worker,
             run: run.clone(),
             seeds: reconcile::seeds(config, &rules),
+            links: rules.clone(),
             extractor: extractor.clone(),
             reporter: stages.reporter.clone(),
         });
@@ -403,6 +406,7 @@ async fn work_on(
         };
         let end = tokio::select! {
             end = driver.run() => end,
+            error = start::follow_days(&sites_frontier, queue, &links, &extractor, today) => Err(error),
             never = extractor.reload() => match never {},
             never = links.streamed_sites.follow(&sites_frontier, &dirs.job) => match never {},
             never = restart => match never {},

@@ -140,10 +140,12 @@ pub(crate) async fn open(
     dirs: &JobDirs,
     job: AttachedJob,
     config: &CrawlConfig,
-    version: Option<&RuleVersion>,
+    rules_and_day: Option<(&RuleVersion, Option<dolomedes_rules::NaiveDate>)>,
     watch: &Arc<Watch>,
     clock: Clock,
 ) -> anyhow::Result<Job> {
+    let version = rules_and_day.map(|(version, _)| version);
+    let today = rules_and_day.and_then(|(_, today)| today);
     let AttachedJob { queue, spec, before } = job;
     // The scope is that of all seeds that the job ever had.
     let whole =
@@ -200,8 +202,7 @@ pub(crate) async fn open(
     rules.reports_lastmod = rules.has_rounds && frontier.has_account();
     if let Some(version) = version {
         rules.is_reconciled = recrawl::enable_reconciliation(frontier, queue).await?;
-        rules.starts =
-            version.rules.start().filter_map(|planned| rules.start(&planned).ok()?.fingerprint).collect();
+        rules.set_starts(version.rules.start_on(today).flatten());
         if config.run.accept_gone && !in_cluster {
             frontier.submit(Step::Request(()).to_command(queue)).await?;
         }
@@ -238,7 +239,7 @@ pub(crate) async fn open(
     }
     enqueue(frontier, queue, seeds, |known| rules.known.insert(known)).await?;
     if let Some(version) = version {
-        super::start::add(frontier, queue, &rules, &version.rules).await?;
+        super::start::add(frontier, queue, &rules, &version.rules, today).await?;
     }
 
     frontier.end_seeding().await?;

@@ -1,18 +1,29 @@
 //! The `start` requests of the rules. Like seeds, they define the scope, and each run queues them again.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context as _;
 use dolomedes_raft::command::QueueId;
-use dolomedes_rules::RuleSet;
+use dolomedes_rules::{NaiveDate, RuleSet};
 
-use crate::{frontier::Frontier, links::rules::LinkRules, stages::s7_commit::finisher::enqueue};
+use crate::{
+    frontier::Frontier,
+    links::rules::LinkRules,
+    stages::{s5_extract::extractor::Extractor, s7_commit::finisher::enqueue},
+};
 
 const BATCH: usize = 4_096;
+/// How often a crawl whose rules use `today` looks for a new round.
+const POLL: Duration = Duration::from_secs(1);
 
 /// The directories of the requests, which stand for them in the scope.
-pub(super) fn roots(rules: &RuleSet) -> BTreeSet<String> {
-    rules.start().filter_map(|planned| planned.url.join("./").ok()).map(String::from).collect()
+pub(super) fn roots(rules: &RuleSet, today: Option<NaiveDate>) -> BTreeSet<String> {
+    rules
+        .start_on(today)
+        .flatten()
+        .filter_map(|planned| planned.url.join("./").ok())
+        .map(String::from)
+        .collect()
 }
 
 pub(super) async fn add(
@@ -20,14 +31,41 @@ pub(super) async fn add(
     queue: QueueId,
     links: &LinkRules,
     rules: &RuleSet,
+    today: Option<NaiveDate>,
 ) -> anyhow::Result<()> {
-    let mut requests = rules.start();
+    let mut requests = rules.start_on(today);
     loop {
-        let batch = requests.by_ref().take(BATCH).map(|planned| links.start(&planned));
-        let batch = batch.collect::<Result<Vec<_>, _>>().context("in the rules' `start`")?;
+        let batch = requests
+            .by_ref()
+            .take(BATCH)
+            .map(|planned| Ok(links.start(&planned.map_err(anyhow::Error::msg)?)?));
+        let batch = batch.collect::<anyhow::Result<Vec<_>>>().context("in the rules' `start`")?;
         if batch.is_empty() {
             return Ok(());
         }
         enqueue(frontier, queue, batch, |known| links.known.insert(known)).await?;
+    }
+}
+
+/// Queues the requests again whenever a round begins on another day. Ends only with an error.
+pub(super) async fn follow_days(
+    frontier: &Frontier,
+    queue: QueueId,
+    links: &LinkRules,
+    extractor: &Extractor,
+    mut queued: Option<NaiveDate>,
+) -> anyhow::Error {
+    loop {
+        tokio::time::sleep(POLL).await;
+        let today = match extractor.day_of_current_round().await {
+            Ok(today) => today,
+            Err(error) => return error,
+        };
+        let Some(version) = extractor.current().filter(|_| today != queued) else { continue };
+        links.set_starts(version.rules.start_on(today).flatten());
+        if let Err(error) = add(frontier, queue, links, &version.rules, today).await {
+            return error;
+        }
+        queued = today;
     }
 }

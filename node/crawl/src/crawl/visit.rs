@@ -3,7 +3,7 @@
 use std::{pin::pin, sync::Arc, time::SystemTime};
 
 use dolomedes_document::url::action;
-use dolomedes_items::{Output, RuleVersion};
+use dolomedes_items::{Comparison, Output, RuleVersion};
 use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_sink::record::{Exchange, Extras, PageRecord, SkipReason, StoredFile, UrlOutcome};
@@ -493,6 +493,18 @@ impl Stages {
         let room = response.as_ref().and_then(|response| response.room.clone());
         let mut extras = Box::<Extras>::default();
         extras.file = self.downloads.settle(plan, response.as_ref(), file, &mut links, &mut draft);
+        // A page that has given items before keeps those.
+        if let Some(cause) =
+            draft.page.error.as_ref().filter(|_| reading.found.is_none() && draft.items.is_empty())
+            && let Some(rules) = self.extractor.current()
+            && rules.rules.keeps_failed(&plan.work.url, plan.request())
+            && !plan.is_last()
+            && plan.memory.body.is_none()
+        {
+            let with = Comparison { failure: Some(cause.to_string()), ..self.comparer.comparison(plan) };
+            draft.items =
+                Box::pin(self.extractor.extract_failed(rules, plan, &draft.page.fetched_at, with)).await;
+        }
         let mut digest = None;
         if let Some(rendered) = rendered {
             digest = rendered.fetched_digest();
@@ -534,8 +546,8 @@ impl Stages {
     fn archive(&self, plan: &Plan<'_>, response: Fetched) -> Option<Exchange> {
         response.wire.as_ref()?;
         let url = &plan.requested()[..Position::AfterQuery];
-        let body = plan.request().body.as_deref().unwrap_or_default();
-        let exchange = archive::exchange(&self.requester, response, url, body.as_bytes(), wall_ms())?;
+        let body = plan.request().wire_body();
+        let exchange = archive::exchange(&self.requester, response, url, &body, wall_ms())?;
         let task = &plan.work.task;
         Some(Exchange { via: task.referrer_url().map(str::to_owned), depth: task.depth, ..exchange })
     }

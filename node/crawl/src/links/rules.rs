@@ -90,7 +90,7 @@ pub(crate) struct LinkRules {
     /// Whether visits have inventories, which needs rules and cluster version 4.
     pub is_reconciled: bool,
     /// The fingerprints of the rules' `start` in this run.
-    pub starts: std::collections::HashSet<u128>,
+    starts: std::sync::RwLock<std::collections::HashSet<u128>>,
     /// Whether a sitemap's `lastmod` makes a URL due.
     uses_lastmod: bool,
     /// Whether the frontier passes it on to the URL's visits, which needs cluster version 4.
@@ -221,6 +221,15 @@ impl LinkRules {
             own if own.is_empty() => self.fingerprint(canonical),
             own => self.fingerprint(&format!("{canonical} {own}")),
         }
+    }
+
+    pub(crate) fn starts(&self) -> std::sync::RwLockReadGuard<'_, std::collections::HashSet<u128>> {
+        self.starts.read().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_starts(&self, requests: impl Iterator<Item = dolomedes_rules::Planned>) {
+        let starts = requests.filter_map(|planned| self.start(&planned).ok()?.fingerprint).collect();
+        *self.starts.write().unwrap_or_else(std::sync::PoisonError::into_inner) = starts;
     }
 
     /// Whether the crawl of the host of `work` starts at its front page.

@@ -110,9 +110,8 @@ impl Call<'_> {
     /// Adds the method, headers and body that a rule has built.
     pub(crate) fn built(mut self, built: &dolomedes_rules::Request) -> Self {
         self.request.method = built.method.as_deref().and_then(|it| it.parse().ok()).unwrap_or_default();
-        self.body = built.body.clone().unwrap_or_default().into();
-        let own = built.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        for (name, value) in built.content_type().map(|it| ("content-type", it)).into_iter().chain(own) {
+        self.body = built.wire_body().into_owned().into();
+        for (name, value) in built.wire_headers(&self.request.url) {
             if let (Ok(name), Ok(mut value)) =
                 (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes()))
             {

@@ -1,9 +1,15 @@
 //! The payload of a frontier message: a URL and how it was discovered.
 
+use std::io::Read as _;
+
 use bytes::Bytes;
 use dolomedes_raft::command::{MessageId, rounds::Recurring};
 use dolomedes_rules::Request;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
+use flate2::{
+    Compression,
+    read::{DeflateDecoder, DeflateEncoder},
+};
 use prost::Message as _;
 use url::{Position, Url};
 
@@ -75,14 +81,38 @@ pub(crate) struct Details {
     /// Never a plain one.
     #[prost(message, optional, tag = "2")]
     pub request: Option<Request>,
+    /// In place of a large `request`, its encoding, deflated. Only cluster version 4 can read it.
+    #[prost(bytes = "vec", optional, tag = "3")]
+    packed: Option<Vec<u8>>,
 }
+
+/// A request with a form's hidden state may be larger, and is packed.
+pub(crate) const MAX_PLAIN_REQUEST: usize = 56 << 10;
+const MAX_UNPACKED: u64 = 3 << 20;
 
 impl Details {
     pub(crate) fn new(spelling: Option<&str>, request: &Request) -> Self {
-        Self {
-            spelling: spelling.map(str::to_owned),
-            request: (!request.is_plain()).then(|| request.clone()),
+        let mut details = Self { spelling: spelling.map(str::to_owned), ..Self::default() };
+        if request.download.is_none() && request.encoded_len() > MAX_PLAIN_REQUEST {
+            let mut packed = Vec::new();
+            // Reading from memory cannot fail.
+            let _ = DeflateEncoder::new(&request.encode_to_vec()[..], Compression::best())
+                .read_to_end(&mut packed);
+            details.packed = Some(packed);
+        } else if !request.is_plain() {
+            details.request = Some(request.clone());
         }
+        details
+    }
+
+    fn unpack(bytes: &[u8]) -> Option<Self> {
+        let mut details = Self::decode(bytes).ok()?;
+        if let Some(packed) = details.packed.take() {
+            let mut encoded = Vec::new();
+            DeflateDecoder::new(&packed[..]).take(MAX_UNPACKED).read_to_end(&mut encoded).ok()?;
+            details.request = Some(Request::decode(&encoded[..]).ok()?);
+        }
+        Some(details)
     }
 }
 
@@ -174,7 +204,7 @@ impl Task {
         via.retain(|_| !is_due);
         let referrer = input.option(|input| Ok(input.str()?.to_owned()))?;
         let details = if input.remaining() > 0 { input.bytes()? } else { &[] };
-        let mut details = Details::decode(details).map_err(|_| input.error("unreadable request"))?;
+        let mut details = Details::unpack(details).ok_or_else(|| input.error("unreadable request"))?;
         // The pages before it were those of an earlier round.
         details.request.iter_mut().filter(|_| is_due).for_each(|request| request.paging = None);
         input.finish()?;

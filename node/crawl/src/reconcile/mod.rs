@@ -49,7 +49,7 @@ type Orders = mpsc::Sender<anyhow::Result<Order>>;
 /// The seeds of this run, as far as it knows them.
 pub(crate) fn seeds(config: &CrawlConfig, links: &LinkRules) -> HashSet<u64> {
     let given = config.job.seeds.iter().filter_map(|seed| links.seed(seed).ok()?.fingerprint);
-    given.chain(links.starts.iter().copied()).map(short).collect()
+    given.map(short).collect()
 }
 
 pub(crate) struct Reconciler {
@@ -59,11 +59,17 @@ pub(crate) struct Reconciler {
     pub run: RunConfig,
     /// See [`seeds`].
     pub seeds: HashSet<u64>,
+    /// Has the requests of `start`, which may change with the day.
+    pub links: Arc<LinkRules>,
     pub extractor: Arc<Extractor>,
     pub reporter: Reporter,
 }
 
 impl Reconciler {
+    fn seeds_and_starts(&self) -> Vec<u64> {
+        self.seeds.iter().copied().chain(self.links.starts().iter().copied().map(short)).collect()
+    }
+
     /// Runs until it is dropped or fails. It may stop anywhere, because the next run starts over.
     pub(crate) async fn run(self, idle: Arc<Notify>, orders: Orders) {
         let mut has_hint = true;

@@ -121,7 +121,7 @@ impl Pass<'_> {
     async fn reach(&self) -> anyhow::Result<Option<Reached>> {
         let has_keys = self.rules.has_keys();
         let mut reached = Reached::new(MAX_LINKS);
-        reached.add(self.own.seeds.iter().copied().collect(), Root::Seed);
+        reached.add(self.own.seeds_and_starts(), Root::Seed);
         let mut former_seeds = Vec::new();
         let mut known = Vec::new();
         let first = |_, mut entry: PageEntry| {

@@ -4,6 +4,7 @@ mod expect;
 mod names;
 mod rendering;
 mod requests;
+mod start;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,24 +13,31 @@ use std::rc::Rc;
 use dolomedes_document::url::pattern::generalize;
 
 use super::RuleError;
-use super::convert::{Conversion, Locale, Type, date_format};
+use super::body::{Reading, Syntax};
+use super::bound::Bound;
+use super::convert::{Conversion, Locale, Replacement, Type, Year, date_format};
 use super::document::Format;
+use super::fields::THEN_MAKES_URL;
 use super::json::Projection;
 use super::pattern::Patterns;
 use super::render::reply_selector;
 use super::rule::{Field, Filter, Link, Rule, RuleSet, Source};
 use super::select::{
-    Attribute, Css, EmbeddedJson, Header, JsonLd, JsonPath, Selector, skips_tbody, unfiltered,
+    Attribute, Css, EmbeddedJson, Header, Inside, JsonLd, JsonPath, Selector, skips_tbody, unfiltered,
 };
 use super::template::Template;
 use super::xpath::XPath;
 use super::yaml::{Result, Yaml, unknown};
 
-const SOURCE_KEYS: &[&str] = &["css", "xpath", "json", "json-ld", "reply", "header", "rel", "attr", "regex"];
+pub(crate) const SOURCE_KEYS: &[&str] =
+    &["css", "xpath", "json", "json-ld", "reply", "header", "rel", "attr", "regex", "inside"];
 const FIELD_KEYS: &[&str] = &[
     "type", "all", "required", "default", "trim", "locale", "format", "fields", "template", "then",
-    "download",
+    "download", "replace", "year", "emit", "carried",
 ];
+/// The keys of a rule or field that need cluster version 4. A rule's `emit` is older.
+const NEWEST_RULE_KEYS: &[&str] = &["read", "unzip", "keep-failed"];
+const NEWEST_FIELD_KEYS: &[&str] = &["replace", "year", "emit", "carried"];
 const RULE_KEYS: &[&str] = &["name", "match", "each", "fields", "follow", "namespaces", "locale"];
 /// The keys of a rule that need cluster version 3 or later.
 const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate", "render", "steps", "expect"];
@@ -37,19 +45,27 @@ const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate", 
 const MAX_FIELDS: usize = 2_000 + PAGE_NAMES.len();
 /// Each is copied for every item.
 const MAX_KEY_FIELDS: usize = 64;
-/// What every template of a rule sees.
-const PAGE_NAMES: [&str; 3] = ["url", "page_url", "carried"];
+/// What every template of a rule sees. Those of `start` see the first two.
+const PAGE_NAMES: [&str; 5] = ["today", "args", "url", "page_url", "carried"];
 
 pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     let file = Yaml::parse(text)?;
-    file.check_keys(&["rules", "follow-only", "namespaces", "locale", "start", "sitemaps"])?;
+    file.check_keys(&["rules", "follow-only", "namespaces", "locale", "start", "sitemaps", "args"])?;
     let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.chars().collect()).collect();
-    let scope = Scope { lines, ..Scope::default() }.nested(&file)?;
+    let mut scope = Scope { lines, ..Scope::default() }.nested(&file)?;
+    let (_, bound) = Bound::split(text);
+    scope.args = Rc::new(scope.args(&file, &bound)?);
+    scope.files = Rc::new(bound.files);
+    if file.get("args").is_some() {
+        scope.needs_version_4();
+    }
     scope.extended_if(file.get("start").or(file.get("sitemaps")).is_some());
-    let mut start = scope.starts(file.list_at("start")?)?;
+    let names = PAGE_NAMES.map(str::to_owned);
+    let mut start = scope.with_names(&names[..2]).starts(file.list_at("start")?)?;
     let mut rules: Vec<Rule> = Vec::new();
     let mut projection = Projection::default();
-    let in_rules = scope.with_names(&PAGE_NAMES.map(str::to_owned));
+    let in_rules = scope.with_names(&names);
+    let start_uses_today = std::mem::take(&mut scope.findings.borrow_mut().uses_today);
     for yaml in file.get("rules").ok_or_else(|| file.error("no rules; add a `rules:` list"))?.list()? {
         let rule = in_rules.nested(yaml)?.rule(yaml)?;
         if rules.iter().any(|other| other.name == rule.name) {
@@ -60,7 +76,7 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     }
     let (mut findings, follow_only) = (scope.findings.take(), file.flag_at("follow-only")?.unwrap_or(false));
     names::resolve(&mut findings, &mut rules, &mut start, follow_only)?;
-    let Findings { warnings, is_extended, needs_version_4, headers, .. } = findings;
+    let Findings { warnings, is_extended, needs_version_4, headers, uses_today, .. } = findings;
     Ok(RuleSet {
         rules,
         start,
@@ -76,6 +92,9 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
         sitemaps: file.flag_at("sitemaps")?,
         headers,
         projection,
+        args: Rc::unwrap_or_clone(scope.args),
+        start_uses_today,
+        uses_today,
     })
 }
 
@@ -89,6 +108,10 @@ struct Scope {
     parent_names: Vec<String>,
     /// Those of the file.
     lines: Rc<[Vec<char>]>,
+    args: Rc<serde_json::Value>,
+    files: Rc<BTreeMap<String, String>>,
+    /// Whether an enclosing selector gives JSON-LD.
+    in_json_ld: bool,
     patterns: Rc<Patterns>,
     findings: Rc<RefCell<Findings>>,
 }
@@ -99,6 +122,7 @@ struct Findings {
     warnings: Vec<String>,
     is_extended: bool,
     needs_version_4: bool,
+    uses_today: bool,
     headers: BTreeSet<String>,
     /// Names that are checked once the whole file is read, each with its position.
     rule_uses: Vec<(String, RuleError)>,
@@ -113,6 +137,10 @@ struct Findings {
 impl Scope {
     fn extended_if(&self, condition: bool) {
         self.findings.borrow_mut().is_extended |= condition;
+    }
+
+    fn needs_version_4(&self) {
+        self.findings.borrow_mut().needs_version_4 = true;
     }
 
     /// Takes note of a valid CSS or XPath selector.
@@ -142,7 +170,10 @@ impl Scope {
     }
 
     fn rule(&self, yaml: &Yaml) -> Result<Rule> {
-        yaml.check_keys(&[RULE_KEYS, NEWER_RULE_KEYS].concat())?;
+        yaml.check_keys(&[RULE_KEYS, NEWER_RULE_KEYS, NEWEST_RULE_KEYS].concat())?;
+        if yaml.entries().any(|(key, _)| NEWEST_RULE_KEYS.contains(&key)) {
+            self.needs_version_4();
+        }
         self.extended_if(yaml.entries().any(|(key, _)| NEWER_RULE_KEYS.contains(&key)));
         let name = yaml.string_at("name")?.ok_or_else(|| yaml.error("the rule has no name; add `name:`"))?;
         let filter =
@@ -151,6 +182,7 @@ impl Scope {
         if let Some(enclosing) = yaml.get("within") {
             within = self.sources(enclosing, &["fields"])?;
             parent_fields = self.fields(enclosing, "parent.", &within)?;
+            in_item.in_json_ld = within.iter().any(|source| source.is_json_ld);
             in_item.parent_names = parent_fields.iter().map(|field| field.name.to_string()).collect();
             in_item.names.push("parent".into());
             if yaml.get("each").is_none() {
@@ -187,7 +219,11 @@ impl Scope {
                 return Err(yaml.error("`download` has no effect with `emit: false`; remove one"));
             }
         }
-        let known: Vec<&str> = names.iter().map(String::as_str).collect();
+        let keeps_failed = yaml.flag_at("keep-failed")?.unwrap_or(false);
+        if keeps_failed {
+            forbid(yaml, &["each"], "selects nothing in a page that has failed; remove it or `keep-failed`")?;
+        }
+        let known: Vec<&str> = fields.iter().filter(|field| field.emits).map(|field| &*field.name).collect();
         let field = |name: &str| {
             known.contains(&name).then(|| name.to_owned()).ok_or_else(|| unknown("field", name, &known))
         };
@@ -200,7 +236,9 @@ impl Scope {
         }
         let has_pages = yaml.get("paginate").is_some() || follow.iter().any(Link::is_cursor);
         let entries = yaml.get("each").or(yaml.list_at("follow")?.first()).filter(|_| has_pages);
-        Ok(Rule {
+        let rule = Rule {
+            reading: self.reading(yaml)?,
+            keeps_failed,
             expect: self.expect(yaml, if emits { &known } else { &[] }, has_pages)?,
             unfiltered: entries.and_then(|entries| self.unfiltered(entries)),
             name,
@@ -216,7 +254,38 @@ impl Scope {
             follow,
             paginate: yaml.get("paginate").map(|paginate| self.paginate(paginate)).transpose()?,
             rendering: self.rendering(yaml)?,
-        })
+        };
+        if let Some(reading) = &rule.reading
+            && !rule.reads(reading.syntax.format())
+        {
+            return Err(yaml.error(
+                "no selector can read that format; use `json:`, or `xpath:` for XML and `css:` for HTML",
+            ));
+        }
+        Ok(rule)
+    }
+
+    fn reading(&self, rule: &Yaml) -> Result<Option<Reading>> {
+        let Some(syntax) = rule.compile_at("read", Syntax::parse)? else {
+            return forbid(rule, &["unzip"], "needs the format of the files; add `read:`").map(|()| None);
+        };
+        Ok(Some(Reading { syntax, unzip: rule.compile_at("unzip", |names| self.patterns.compile(names))? }))
+    }
+
+    fn replacements(&self, field: &Yaml) -> Result<Vec<Replacement>> {
+        let mut replacements = Vec::new();
+        for yaml in field.list_at("replace")? {
+            yaml.check_keys(&["regex", "with"])?;
+            let regex = yaml.compile_at("regex", |text| self.patterns.compile(text))?;
+            let regex = regex.ok_or_else(|| yaml.error("say what to replace; add `regex:`"))?;
+            let with = match yaml.get("with").map(|with| self.as_written(with)) {
+                None | Some(serde_json::Value::Null) => String::new(),
+                Some(serde_json::Value::String(text)) => text,
+                Some(other) => other.to_string(),
+            };
+            replacements.push(Replacement::new(regex, with).map_err(|cause| yaml.error(cause))?);
+        }
+        Ok(replacements)
     }
 
     /// A plain CSS or XPath selector without its last condition, if it has one.
@@ -249,6 +318,7 @@ impl Scope {
             return Err(yaml.error("the rule has over 2,000 fields; split it into several rules"));
         }
         let mut scope = self.clone();
+        scope.in_json_ld |= context.iter().any(|source| source.is_json_ld);
         let compile = |(name, yaml): (&str, &Yaml)| {
             let field = scope.nested(yaml)?.field(name, yaml, prefix)?;
             scope.names.push(name.to_owned());
@@ -273,11 +343,26 @@ impl Scope {
         let default = yaml.get("default").map(Yaml::json);
         let all = yaml.flag_at("all")?.unwrap_or(false);
         self.extended_if(["template", "then", "download"].iter().any(|key| yaml.get(key).is_some()));
-        let template =
+        if yaml.entries().any(|(key, _)| NEWEST_FIELD_KEYS.contains(&key)) {
+            self.needs_version_4();
+        }
+        let mut template =
             yaml.get("template").map(|it| self.template(it, Ok(it.compile(Template::value)?))).transpose()?;
+        let carried = yaml.string_at("carried")?;
+        if let Some(name) = &carried {
+            forbid(yaml, &["template"], "cannot be next to `carried`; remove one")?;
+            self.findings.borrow_mut().carried_uses.push((name.clone(), yaml.error("")));
+            template = Some(
+                self.template(yaml, Template::expression(&format!("carried[{}]", serde_json::json!(name))))?,
+            );
+        }
         if template.is_some() {
             let keys = [SOURCE_KEYS, &["first-of", "fields", "all", "trim", "then"]].concat();
-            forbid(yaml, &keys, "cannot be next to `template`; to change a selected value, use `then`")?;
+            forbid(
+                yaml,
+                &keys,
+                "cannot be next to `template` or `carried`; to change a selected value, use `then`",
+            )?;
         }
         let then = self.with_names(&["value".to_owned()]).expression_at(yaml, "then")?;
         let is_page_url = |path: &String| {
@@ -290,7 +375,11 @@ impl Scope {
             sources = non_empty(sources, yaml)?;
         }
         if !fields.is_empty() {
-            forbid(yaml, &["type", "trim"], "has no effect next to `fields`; move it into a nested field")?;
+            forbid(
+                yaml,
+                &["type", "trim", "replace"],
+                "has no effect next to `fields`; move it into a nested field",
+            )?;
         }
         let kind = yaml.compile_at("type", Type::parse)?;
         if download
@@ -302,7 +391,19 @@ impl Scope {
         let kind = kind.or(download.then_some(Type::Url));
         self.extended_if(matches!(kind, Some(Type::Boolean | Type::Text | Type::Markdown)));
         if kind != Some(Type::Date) {
-            forbid(yaml, &["format"], "applies only to dates; add `type: date`")?;
+            forbid(yaml, &["format", "year"], "applies only to dates; add `type: date`")?;
+        }
+        let year = yaml.compile_at("year", Year::parse)?;
+        self.findings.borrow_mut().uses_today |= year.is_some();
+        let emits = yaml.flag_at("emit")?.unwrap_or(true);
+        if download && !emits {
+            return Err(yaml.error("`download` has no effect with `emit: false`; remove one"));
+        }
+        if kind == Some(Type::Url) && yaml.string_at("then")?.is_some_and(|then| then.ends_with("last")) {
+            self.findings.borrow_mut().warnings.push(yaml.error(THEN_MAKES_URL).to_string());
+        }
+        if yaml.get("locale").is_some() {
+            sources.iter_mut().for_each(|source| source.is_json_ld = false);
         }
         Ok(Field {
             name: name.into(),
@@ -313,10 +414,14 @@ impl Scope {
             then,
             reads_page_url,
             download,
+            emits,
+            carried,
+            replacements: self.replacements(yaml)?,
             conversion: Conversion {
                 kind,
                 locale: self.locale,
                 format: yaml.compile_at("format", date_format)?,
+                year,
             },
             all,
             required: yaml.flag_at("required")?.unwrap_or(false),
@@ -344,8 +449,24 @@ impl Scope {
         Ok(sources)
     }
 
-    /// The selectors of one mapping, CSS before XPath.
+    /// The selectors of one mapping, each combined with those of its `inside`.
     fn selectors(&self, yaml: &Yaml) -> Result<Vec<Source>> {
+        let outer = self.own_selectors(yaml)?;
+        let Some(inside) = yaml.get("inside") else { return Ok(outer) };
+        self.needs_version_4();
+        inside.check_keys(&["css", "xpath", "json", "attr", "inside"])?;
+        let inner = non_empty(self.selectors(inside)?, inside)?.into_iter().map(|source| source.selector);
+        let inner: std::sync::Arc<[_]> = inner.collect();
+        let combine = |Source { selector, regex, .. }| Source {
+            selector: Box::new(Inside { outer: selector, inner: inner.clone() }),
+            regex,
+            is_json_ld: false,
+        };
+        Ok(non_empty(outer, yaml)?.into_iter().map(combine).collect())
+    }
+
+    /// CSS comes before XPath.
+    fn own_selectors(&self, yaml: &Yaml) -> Result<Vec<Source>> {
         let mut selectors: Vec<Box<dyn Selector>> = Vec::new();
         for css in yaml.list_at("css")? {
             selectors.push(Box::new(css.compile(Css::compile)?));
@@ -365,7 +486,8 @@ impl Scope {
             .map(|path| path.compile(JsonPath::compile))
             .collect::<Result<_>>()?;
         let regex = yaml.compile_at("regex", |text| self.patterns.compile(text))?;
-        let source = |selector: Box<dyn Selector>| Source { selector, regex: regex.clone() };
+        let is_json_ld = self.in_json_ld || yaml.get("json-ld").is_some();
+        let source = |selector: Box<dyn Selector>| Source { selector, regex: regex.clone(), is_json_ld };
         let relation = yaml.string_at("rel")?;
         if let Some(header) = yaml.compile_at("header", |name| Header::compile(name, relation.as_deref()))? {
             forbid(

@@ -22,10 +22,27 @@ impl Scope {
     ) -> Result<Template> {
         let template =
             compiled.and_then(|it| it.check_names(&self.names).map(|()| it)).map_err(|it| yaml.error(it))?;
+        if template.usage.has_date_filter {
+            self.needs_version_4();
+        }
+        // A field may have the name of a global.
+        let is_global = |name: &str| {
+            self.names.iter().filter(|it| *it == name).count() == 1
+                && !template.usage.locals.iter().any(|it| it == name)
+        };
         for path in &template.usage.paths {
             match path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["carried", name, ..] => {
                     self.findings.borrow_mut().carried_uses.push((name.into(), yaml.error("")))
+                }
+                ["today", ..] if is_global("today") => {
+                    self.needs_version_4();
+                    self.findings.borrow_mut().uses_today = true;
+                }
+                ["args", name, ..] if is_global("args") && self.args.get(name).is_none() => {
+                    return Err(
+                        yaml.error(format!("`{name}` is not in the file's `args`; add it with a default"))
+                    );
                 }
                 ["carried"] => self.findings.borrow_mut().uses_all_carried = true,
                 ["parent", name, ..]
@@ -58,7 +75,8 @@ impl Scope {
     /// An entry of `carry`: a variable, or a value that is passed on.
     pub(super) fn carried_name(&self, yaml: &Yaml) -> Result<String> {
         let (name, mut findings) = (yaml.compile(|name| Ok(name.to_owned()))?, self.findings.borrow_mut());
-        if self.names.contains(&name) {
+        // A value that is passed on may have the name of a global.
+        if self.names.iter().skip(2).any(|own| *own == name) {
             findings.carried.push(name.clone());
         } else {
             findings.carried_uses.push((name.clone(), yaml.error("")));

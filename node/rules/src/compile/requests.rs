@@ -1,21 +1,16 @@
-//! Validates `follow`, `paginate` and `start`.
-
-use prost::Message as _;
+//! Validates `follow` and `paginate`.
 
 use super::{Scope, forbid, non_empty};
-use crate::budget::Budget;
 use crate::request::paginate::{Counter, Paginate};
 use crate::request::plan::{Parameter, Plan, Tree, UrlTemplate};
-use crate::request::start::{MAX_REQUESTS, Start, Values};
 use crate::rule::{Link, Target};
 use crate::template::{Template, leading_expression};
 use crate::yaml::{Result, Yaml, unknown};
 
-const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "priority"];
+pub(super) const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "priority"];
 const METHODS: &[&str] = &["GET", "POST", "PUT", "PATCH"];
 const RELATIONS: &[&str] = &["next", "prev", "previous"];
 const MAX_PRIORITY: i64 = 9;
-const MAX_START_BYTES: usize = 256 << 20;
 
 impl Scope {
     /// `fields` are the names that only an item has.
@@ -62,7 +57,7 @@ impl Scope {
         Ok(Link { target, plan, when, per_item, starts_at_item })
     }
 
-    fn url(&self, yaml: &Yaml) -> Result<UrlTemplate> {
+    pub(super) fn url(&self, yaml: &Yaml) -> Result<UrlTemplate> {
         let text = yaml.compile(|text| Ok(text.trim().to_owned()))?;
         let (head, rest) =
             leading_expression(&text).map_or((None, &*text), |(head, rest)| (Some(head), rest));
@@ -74,7 +69,7 @@ impl Scope {
     }
 
     /// Without `json_is_body`, that key is a selector.
-    fn plan(&self, yaml: &Yaml, json_is_body: bool) -> Result<Plan> {
+    pub(super) fn plan(&self, yaml: &Yaml, json_is_body: bool) -> Result<Plan> {
         let method = yaml.compile_at("method", |text| {
             let method = text.to_ascii_uppercase();
             METHODS.contains(&&*method).then_some(method).ok_or_else(|| unknown("method", text, METHODS))
@@ -125,7 +120,7 @@ impl Scope {
     }
 
     /// The value, or its text if reading that as a number would change it, as with the postal code 01067.
-    fn as_written(&self, yaml: &Yaml) -> serde_json::Value {
+    pub(super) fn as_written(&self, yaml: &Yaml) -> serde_json::Value {
         let value = yaml.json();
         let written = value.is_number().then(|| yaml.word_in(&self.lines)).flatten();
         let read = value.to_string();
@@ -197,64 +192,6 @@ impl Scope {
             max: yaml.integer_at("max", 1..=MAX)?.and_then(|max| max.try_into().ok()),
         })
     }
-
-    pub(super) fn starts(&self, list: &[Yaml]) -> Result<Vec<Start>> {
-        let work = Start::budget();
-        let room = Budget::new(MAX_START_BYTES, "the requests of `start` have over 256 MiB; split the crawl");
-        let mut total = 0_usize;
-        let mut starts = Vec::new();
-        for yaml in list {
-            let start = self.start(yaml)?;
-            total = total.saturating_add(start.len());
-            if total > MAX_REQUESTS {
-                return Err(yaml.error("`start` has over 100,000 requests; split the crawl, or use --seeds"));
-            }
-            for planned in start.requests(&work) {
-                let planned = planned.map_err(|cause| yaml.error(cause))?;
-                let bytes = planned.url.as_str().len() + planned.request.encoded_len();
-                room.spend(bytes).map_err(|cause| yaml.error(cause))?;
-            }
-            starts.push(start);
-        }
-        Ok(starts)
-    }
-
-    fn start(&self, yaml: &Yaml) -> Result<Start> {
-        if yaml.json().is_string() {
-            return Ok(Start { url: self.url(yaml)?, plan: Plan::default(), variables: Vec::new() });
-        }
-        forbid(yaml, &["carry"], "is not needed here; the values of `for` are carried")?;
-        yaml.check_keys(&[&["url", "for"], PLAN_KEYS].concat())?;
-        let ranges = yaml.get("for");
-        if let Some(ranges) = ranges.filter(|ranges| ranges.entries().next().is_none()) {
-            return Err(
-                ranges.error("expected a mapping such as `{n: {from: 1, to: 9}, city: [Bern, Basel]}`")
-            );
-        }
-        let variable = |(name, yaml): (&str, _)| Ok((name.into(), values(yaml, self)?));
-        let variables = ranges
-            .into_iter()
-            .flat_map(Yaml::entries)
-            .map(variable)
-            .collect::<Result<Vec<(std::sync::Arc<str>, _)>>>()?;
-        let names: Vec<String> = variables.iter().map(|(name, _)| name.to_string()).collect();
-        let uses = yaml.entries().filter(|(key, _)| *key != "for").map(|(_, it)| it.json().to_string());
-        let uses: String = uses.filter(|text| text.contains('{')).collect();
-        // Its requests would all be the same. A single value is only there to be carried.
-        if let Some((name, _)) =
-            variables.iter().find(|(name, values)| values.len() > 1 && !uses.contains(&**name))
-        {
-            return Err(
-                yaml.error(format!("`{name}` is not used in the request; add `{{{{ {name} }}}}` to it"))
-            );
-        }
-        let scope = self.with_names(&names);
-        let url =
-            scope.url(yaml.get("url").ok_or_else(|| yaml.error("the request has no `url`; add one"))?)?;
-        let plan = Plan { carry: names.clone(), ..scope.plan(yaml, true)? };
-        self.findings.borrow_mut().carried.extend(names);
-        Ok(Start { url, plan, variables })
-    }
 }
 
 fn parameter(yaml: &Yaml) -> Result<Option<Parameter>> {
@@ -267,17 +204,4 @@ fn parameter(yaml: &Yaml) -> Result<Option<Parameter>> {
         forbid(yaml, &["in"], "says where `param` is; add that")?;
     }
     Ok(name.map(|name| Parameter { name, in_body }))
-}
-
-fn values(yaml: &Yaml, scope: &Scope) -> Result<Values> {
-    if yaml.entries().next().is_none() {
-        return Ok(Values::List(yaml.list()?.iter().map(|it| scope.as_written(it)).collect()));
-    }
-    yaml.check_keys(&["from", "to", "step"])?;
-    const MAX: i64 = 1 << 60;
-    let from = yaml.integer_at("from", -MAX..=MAX)?.unwrap_or(1);
-    let to =
-        yaml.integer_at("to", from..=MAX)?.ok_or_else(|| yaml.error("the range has no end; add `to`"))?;
-    let step = yaml.integer_at("step", 1..=MAX)?.unwrap_or(1);
-    Ok(Values::Range { from, step, count: usize::try_from((to - from) / step + 1).unwrap_or(usize::MAX) })
 }

@@ -1,11 +1,55 @@
 //! Dates and times, converted to ISO 8601. The result has a time or an offset only if the text has one.
 
 use chrono::format::StrftimeItems;
-use chrono::{DateTime, FixedOffset, NaiveDate, NaiveDateTime, SecondsFormat};
+use chrono::{DateTime, Datelike as _, FixedOffset, NaiveDate, NaiveDateTime, SecondsFormat};
 
 use super::calendar::{self, NOT_A_DATE};
 use super::time::{Clock, Time};
-use super::{JOINT, Locale};
+use super::{Conversion, JOINT, Locale};
+use crate::yaml::unknown;
+
+/// Which year a date without one is in, seen from today.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Year {
+    Past,
+    Future,
+    Nearest,
+}
+
+impl Year {
+    pub(crate) fn parse(name: &str) -> Result<Self, String> {
+        match name {
+            "past" => Ok(Self::Past),
+            "future" => Ok(Self::Future),
+            "nearest" => Ok(Self::Nearest),
+            _ => Err(unknown("year", name, &["past", "future", "nearest"])),
+        }
+    }
+
+    pub(super) fn complete(self, text: &str, conversion: &Conversion, today: NaiveDate) -> Option<String> {
+        let mut best = None;
+        // Enough for 29 February.
+        for year in today.year() - 4..=today.year() + 4 {
+            let parsed = match &conversion.format {
+                Some(format) => with_format(&format!("{text} {year}"), &format!("{format} %Y")),
+                None if text.contains(['月', '월']) => conversion.date(&format!("{year}年{text}")).ok(),
+                None => conversion.date(&format!("{text} {year}")).ok(),
+            };
+            let Some(date) = parsed else { continue };
+            let days = (date.get(..10)?.parse::<NaiveDate>().ok()? - today).num_days();
+            // The site's day may be ahead of ours or behind it.
+            let fits = match self {
+                Self::Past => days <= 1,
+                Self::Future => days >= -1,
+                Self::Nearest => true,
+            };
+            if fits && best.as_ref().is_none_or(|(least, _)| days.abs() < *least) {
+                best = Some((days.abs(), date));
+            }
+        }
+        best.map(|(_, date)| date)
+    }
+}
 
 /// Validates a field's `format`.
 pub(crate) fn date_format(format: &str) -> Result<String, String> {

@@ -6,13 +6,15 @@ mod date;
 mod locale;
 mod magnitude;
 mod number;
+mod replace;
 mod time;
 
 use serde_json::Value;
 
-pub(super) use date::date_format;
+pub(super) use date::{Year, date_format};
 pub(super) use locale::Locale;
 pub(super) use number::json_number;
+pub(super) use replace::Replacement;
 
 use super::document::Document;
 use super::yaml::unknown;
@@ -60,9 +62,28 @@ pub(super) struct Conversion {
     pub kind: Option<Type>,
     pub locale: Option<Locale>,
     pub format: Option<String>,
+    /// How to complete a date without one.
+    pub year: Option<Year>,
 }
 
 impl Conversion {
+    fn date(&self, text: &str) -> Result<String, &'static str> {
+        match &self.format {
+            Some(format) => {
+                date::with_format(&text.replace(JOINT, ""), format).ok_or("does not match the date `format`")
+            }
+            None => date::parse(&to_ascii(text), self.locale),
+        }
+    }
+
+    /// The number in a text of JSON-LD, which has a decimal point in every country.
+    pub(super) fn json_ld_number(&self, value: &Value) -> Option<Value> {
+        let text = value.as_str().filter(|_| self.kind == Some(Type::Number))?.trim();
+        let is_plain = text.contains('.')
+            && text.trim_start_matches('-').bytes().all(|it| it == b'.' || it.is_ascii_digit());
+        json_number(text.parse().ok().filter(|_| is_plain)?)
+    }
+
     pub(super) fn apply(&self, value: Value, document: &Document<'_>) -> Result<Value, String> {
         let Some(kind) = self.kind else { return Ok(value) };
         let scalar = value.is_string() || value.is_number();
@@ -82,10 +103,9 @@ impl Conversion {
             _ if trimmed.len() > MAX_TEXT => Err("is too long to convert; select a part with `regex`"),
             Type::Boolean => boolean(trimmed),
             Type::Number => number::parse(&to_ascii(trimmed), self.locale),
-            Type::Date => match &self.format {
-                Some(format) => date::with_format(&trimmed.replace(JOINT, ""), format)
-                    .ok_or("does not match the date `format`"),
-                None => date::parse(&to_ascii(trimmed), self.locale),
+            Type::Date => match (self.date(trimmed), self.year, document.today) {
+                (Err(cause), Some(year), Some(today)) => year.complete(trimmed, self, today).ok_or(cause),
+                (parsed, ..) => parsed,
             }
             .map(Value::String),
         };

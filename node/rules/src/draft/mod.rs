@@ -1,11 +1,16 @@
 //! Drafts a rule file from one page. The other modules propose rules, and this one keeps what works on the page.
 
 mod blocks;
+mod candidates;
 mod css;
 mod json;
+pub(crate) mod learn;
 mod next;
 mod outline;
 mod parts;
+pub(crate) mod repair;
+mod rewrite;
+mod trial;
 
 use self::outline::{Field, Rule};
 use crate::document::{Document, Format, Node, Storage};

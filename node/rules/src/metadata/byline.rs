@@ -107,7 +107,9 @@ impl Bylines {
 
     fn read_text(&mut self, text: &str) {
         if self.is_near() && (1..=MAX_BYTES).contains(&text.len()) {
-            if let Some(value) = self.date_in(text) {
+            // A sentence is about something else than the page.
+            let is_sentence = text.ends_with('.') && text.split(' ').count() > 7 && without_by(text) == text;
+            if let Some(value) = self.publication_in(text).filter(|_| !is_sentence) {
                 self.dates.push(Found { value, evidence: Evidence::Near });
             }
             let rest = without_by(text);
@@ -135,6 +137,13 @@ impl Bylines {
             let name = node.descendants().take(MAX_NODES).find(|it| is_name_element(*it)).unwrap_or(node);
             let text = attribute(name.value(), "content").map(str::to_owned).or_else(|| short_text(name));
             if let Some(value) = text.and_then(|text| names(without_by(&text))) {
+                let is_link = |it: Ref<'_>| attribute(it.value(), "rel") == Some("author");
+                if is_link(node)
+                    && node.prev_siblings().take(4).any(is_link)
+                    && let Some(last) = self.authors.last_mut().filter(|last| !last.value.contains(&value))
+                {
+                    last.value += &format!(", {value}");
+                }
                 self.authors.push(Found { value, evidence: self.evidence(is_stated_author) });
             }
         }
@@ -149,12 +158,18 @@ impl Bylines {
         let exact = ["datetime", "content"]
             .into_iter()
             .find_map(|name| convert::date(attribute(node.value(), name)?));
-        let Some(value) = exact.or_else(|| self.date_in(&short_text(node)?)) else { return };
+        let Some(value) = exact.or_else(|| self.publication_in(&short_text(node)?)) else { return };
         if is_change {
             self.modified.get_or_insert(value);
         } else {
             self.dates.push(Found { value, evidence: self.evidence(is_stated) });
         }
+    }
+
+    /// The date after the word "published", or else the first.
+    fn publication_in(&self, text: &str) -> Option<String> {
+        let rest = text.split_once("ublished").and_then(|(_, rest)| self.date_in(rest));
+        rest.or_else(|| self.date_in(text)).filter(|date| date.as_str() > "1990")
     }
 
     /// The first date with a day, a month and a year in a text.
@@ -269,6 +284,8 @@ fn short_text(node: Ref<'_>) -> Option<String> {
 /// The names with which a text begins, joined by commas.
 fn names(text: &str) -> Option<String> {
     const PARTICLES: [&str; 9] = ["van", "von", "de", "der", "den", "da", "di", "la", "del"];
+    const ROLES: &str =
+        "reporter editor correspondent writer contributor columnist analyst director manager news";
     const MAX_WORDS: usize = 4;
     let text = text.split(['|', '·', '•', '–', '—', '(', '/', '@']).next()?;
     let mut names = vec![Vec::new()];
@@ -294,6 +311,8 @@ fn names(text: &str) -> Option<String> {
     if first.len() == 1 && first[0] != text.trim() {
         return None;
     }
-    let all = std::iter::once(first).chain(names.take_while(|name| (2..=MAX_WORDS).contains(&name.len())));
+    let is_role = |word: &&str| ROLES.split(' ').any(|role| role.eq_ignore_ascii_case(word));
+    let is_person = |name: &Vec<&str>| (2..=MAX_WORDS).contains(&name.len()) && !name.iter().any(is_role);
+    let all = std::iter::once(first).chain(names.take_while(is_person));
     Some(all.map(|name| name.join(" ")).collect::<Vec<_>>().join(", "))
 }

@@ -2,16 +2,13 @@
 
 use std::borrow::Cow;
 
-use ego_tree::NodeRef;
 use encoding_rs::Encoding;
 use url::{Url, form_urlencoded};
 
+use super::controls::{self, input_type, is_submit};
 use crate::document::{Document, Format, Node, Page, Storage};
 use crate::html::attribute;
 use crate::select::{Css, Flow, Selector as _};
-use crate::values::collapse_whitespace;
-
-type Element<'a> = NodeRef<'a, scraper::Node>;
 
 /// Forms that are examined when a page is searched for one.
 const MAX_FORMS: usize = 32;
@@ -24,6 +21,7 @@ pub struct Form {
     /// The name of its first password input.
     pub password: Option<String>,
     pub(crate) is_post: bool,
+    pub(crate) is_multipart: bool,
     pub(crate) fields: Vec<(String, String)>,
     pub(crate) encoding: &'static Encoding,
 }
@@ -79,10 +77,10 @@ impl Form {
     /// The form that is or contains `node`. If `node` is a submit button, that one is clicked, and otherwise the first.
     pub(crate) fn at<'a>(document: &Document<'a>, node: &Node<'a>) -> Result<Self, String> {
         let selected = document.as_html(node).ok_or("`submit` must select a form or its button")?;
-        let form = std::iter::once(selected).chain(selected.ancestors()).find(|it| name(*it) == "form");
-        let form = form.ok_or("`submit` must select a form or its button")?;
-        document.work.spend(document.html().tree.nodes().len())?;
-        let controls = controls(form);
+        document.work.spend(selected.tree().nodes().len())?;
+        let ranges = document.form_ranges(selected);
+        let form = controls::form_of(selected, ranges).ok_or("`submit` must select a form or its button")?;
+        let controls = controls::of(form, ranges);
         let clicked = Some(selected).filter(|it| is_submit(*it));
         let clicked = clicked.or_else(|| controls.iter().copied().find(|it| is_submit(*it)));
         let setting = |own: &str| {
@@ -94,94 +92,17 @@ impl Form {
         let accepted = attribute(form.value(), "accept-charset").unwrap_or_default().split([' ', ',']);
         let encoding = accepted.filter_map(|label| Encoding::for_label(label.as_bytes())).next();
         let encoding = encoding.unwrap_or(document.decoded().encoding).output_encoding();
-        let mut fields: Vec<_> = controls.iter().flat_map(|control| entries(*control, clicked)).collect();
-        fields
-            .iter_mut()
-            .filter(|(name, _)| name == "_charset_")
-            .for_each(|(_, it)| *it = encoding.name().into());
+        let fields = controls::entries(&controls, clicked, encoding.name());
         let password = controls.iter().find(|it| input_type(**it) == "password");
         Ok(Self {
             action: action.map_err(|_| "the form's `action` is not a URL")?,
             password: password.and_then(|it| attribute(it.value(), "name")).map(str::to_owned),
             is_post: setting("method").is_some_and(|method| method.eq_ignore_ascii_case("post")),
+            is_multipart: setting("enctype").is_some_and(|it| it.eq_ignore_ascii_case("multipart/form-data")),
             fields,
             encoding,
         })
     }
-}
-
-fn name(node: Element<'_>) -> &str {
-    node.value().as_element().map_or("", |element| element.name())
-}
-
-fn input_type(node: Element<'_>) -> String {
-    let default = if name(node) == "button" { "submit" } else { "text" };
-    attribute(node.value(), "type").unwrap_or(default).to_ascii_lowercase()
-}
-
-fn is_submit(node: Element<'_>) -> bool {
-    matches!(name(node), "input" | "button") && matches!(&*input_type(node), "submit" | "image")
-}
-
-fn has(node: Element<'_>, flag: &str) -> bool {
-    attribute(node.value(), flag).is_some()
-}
-
-/// The enabled controls of a form, in document order.
-fn controls(form: Element<'_>) -> Vec<Element<'_>> {
-    let id = attribute(form.value(), "id");
-    // The parser closes a form between table rows at once, but browsers still give it the controls that follow.
-    let is_closed = !form.has_children();
-    let (mut last_form, mut controls) = (None, Vec::new());
-    for node in form.tree().root().descendants() {
-        let is_own = match name(node) {
-            "form" => {
-                last_form = Some(node);
-                false
-            }
-            "input" | "button" | "select" | "textarea" => match attribute(node.value(), "form") {
-                Some(owner) => id == Some(owner),
-                None => last_form == Some(form) && (is_closed || node.ancestors().any(|it| it == form)),
-            },
-            _ => false,
-        };
-        let is_disabled = |it: Element<'_>| has(it, "disabled") && (it == node || name(it) == "fieldset");
-        if is_own && !is_disabled(node) && !node.ancestors().any(is_disabled) {
-            controls.push(node);
-        }
-    }
-    controls
-}
-
-fn text(node: Element<'_>) -> String {
-    node.descendants().filter_map(|node| node.value().as_text()).map(|text| &**text).collect()
-}
-
-fn entries(control: Element<'_>, clicked: Option<Element<'_>>) -> Vec<(String, String)> {
-    let Some(key) = attribute(control.value(), "name").filter(|key| !key.is_empty()) else {
-        return Vec::new();
-    };
-    let value = |node: Element<'_>| attribute(node.value(), "value").map(str::to_owned);
-    let values = match (name(control), &*input_type(control)) {
-        ("textarea", _) => vec![text(control).replace('\n', "\r\n")],
-        ("select", _) => {
-            let options =
-                || control.descendants().filter(|it| name(*it) == "option" && !has(*it, "disabled"));
-            let mut chosen: Vec<_> = options().filter(|option| has(*option, "selected")).collect();
-            if !has(control, "multiple") {
-                chosen = chosen.pop().or_else(|| options().next()).into_iter().collect();
-            }
-            chosen.into_iter().map(|it| value(it).unwrap_or_else(|| collapse_whitespace(&text(it)))).collect()
-        }
-        (_, "checkbox" | "radio") if has(control, "checked") => vec![value(control).unwrap_or("on".into())],
-        (_, "image") if clicked == Some(control) => {
-            return ["x", "y"].map(|axis| (format!("{key}.{axis}"), "0".to_owned())).into();
-        }
-        (_, "submit") if clicked == Some(control) => vec![value(control).unwrap_or_default()],
-        (_, "checkbox" | "radio" | "submit" | "image" | "button" | "reset" | "file") => Vec::new(),
-        _ => vec![value(control).unwrap_or_default()],
-    };
-    values.into_iter().map(|value| (key.to_owned(), value)).collect()
 }
 
 /// Replaces a field's values in place.

@@ -1,10 +1,13 @@
 //! Requests that rules build: what distinguishes one from a plain link, and how `follow`, `paginate` and `start` make them.
 
+mod controls;
 pub(super) mod form;
 pub(super) mod paginate;
 mod parameter;
 pub(super) mod plan;
 pub(super) mod start;
+pub(super) mod values;
+mod wire;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -16,6 +19,8 @@ use crate::{Data, secrets};
 
 /// The limits keep a request within a frontier message.
 pub(super) const MAX_BODY: usize = 32 << 10;
+/// Of a submitted form, whose hidden state is compressed there.
+pub(super) const MAX_FORM_BODY: usize = 1 << 20;
 pub(super) const MAX_CARRIED: usize = 16 << 10;
 pub(super) const MAX_HEADERS: usize = 4 << 10;
 
@@ -52,6 +57,12 @@ pub struct Request {
     /// Set if a rule has built a URL that looks like an action, so that a crawl with credentials requests it all the same.
     #[prost(bool, tag = "10")]
     pub is_deliberate: bool,
+    /// The URL of the page whose form it submits.
+    #[prost(string, tag = "11")]
+    pub form_page: String,
+    /// Whether `body` is sent as `multipart/form-data`.
+    #[prost(bool, tag = "12")]
+    pub is_multipart: bool,
 }
 
 /// A request before its redirects.
@@ -154,15 +165,18 @@ impl Request {
         !Self { rules: Vec::new(), first: None, ..self.clone() }.is_plain()
     }
 
+    fn check_body(&self) -> Result<(), &'static str> {
+        match self.body.as_ref().map_or(0, String::len) {
+            ..=MAX_BODY => Ok(()),
+            _ if self.form_page.is_empty() => Err("the request's body is larger than 32 KiB"),
+            ..=MAX_FORM_BODY => Ok(()),
+            _ => Err("the form's data is larger than 1 MiB"),
+        }
+    }
+
     /// The method's name.
     pub fn method_name(&self) -> &str {
         self.method.as_deref().unwrap_or("GET")
-    }
-
-    /// The media type of the body, unless the headers have another.
-    pub fn content_type(&self) -> Option<&'static str> {
-        let form = "application/x-www-form-urlencoded";
-        self.body.as_deref().map(|body| if is_json(body) { "application/json" } else { form })
     }
 
     /// What makes it a different request for the same URL; empty if nothing does. The carried values do not, and neither do
@@ -203,22 +217,26 @@ impl Request {
         if !keeps_method && self.method.is_some() {
             (next.method, next.body, next.after) =
                 (None, None, format!("{:032x}", xxh3_128(format!("{url} {}", self.identity()).as_bytes())));
-            next.first
-                .iter_mut()
-                .for_each(|first| (first.method, first.body) = (self.method.clone(), self.body.clone()));
+            if let Some(first) = &mut next.first {
+                (first.method, first.body) = (self.method.clone(), self.body.clone());
+            }
             next.headers.remove("content-type");
+        }
+        if !same_origin {
+            next.form_page.clear();
         }
         next.headers.retain(|name, _| same_origin || name == "content-type");
         next
     }
 
-    /// For the page's record, without passwords.
+    /// For the page's record, without passwords, and without a large body.
     pub fn record(&self) -> RequestRecord {
         let mut carried = self.carried();
         secrets::mask_fields(&mut carried);
+        let body = self.body.as_ref().filter(|body| body.len() <= MAX_BODY);
         RequestRecord {
             method: self.method_name().to_owned(),
-            body: self.body.as_deref().and_then(secrets::mask_body).or_else(|| self.body.clone()),
+            body: body.and_then(|it| secrets::mask_body(it)).or_else(|| body.cloned()),
             rule: self.rules.clone(),
             carried,
             id: self.identity(),
@@ -250,6 +268,11 @@ fn is_json(body: &str) -> bool {
 /// Whether a form field or header has a name that frameworks give to their CSRF token.
 fn is_csrf(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    ["csrf", "xsrf", "nonce", "requestverificationtoken"].iter().any(|part| name.contains(part))
+    // French words such as `annonce` only look like it.
+    let has_nonce = name
+        .match_indices("nonce")
+        .any(|(at, _)| !["an", "é", "pro"].iter().any(|it| name[..at].ends_with(it)));
+    has_nonce
+        || ["csrf", "xsrf", "requestverificationtoken"].iter().any(|part| name.contains(part))
         || matches!(&*name, "_token" | "authenticity_token" | "form_key")
 }

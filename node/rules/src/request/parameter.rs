@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use url::{Url, form_urlencoded};
 
-use super::{MAX_BODY, Planned, Request, is_json};
+use super::{Planned, Request, is_json};
 
 #[derive(Debug)]
 pub(crate) struct Parameter {
@@ -62,9 +62,7 @@ impl Parameter {
                 None => next.url.set_query(Some(&self.in_pairs(url.query().unwrap_or_default(), &text))),
             },
         }
-        if next.request.body.as_ref().is_some_and(|body| body.len() > MAX_BODY) {
-            return Err("the next request's body is larger than 32 KiB".into());
-        }
+        next.request.check_body()?;
         Ok(next)
     }
 

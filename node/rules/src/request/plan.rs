@@ -6,11 +6,11 @@ use url::Url;
 
 use super::form::{self, Form};
 pub(crate) use super::parameter::Parameter;
-use super::{MAX_BODY, MAX_CARRIED, MAX_HEADERS, Planned, Request};
-use crate::Data;
+use super::{MAX_CARRIED, MAX_HEADERS, Planned, Request};
 use crate::budget::Budget;
 use crate::output::json_size;
 use crate::template::{self, Template, Variables};
+use crate::{Data, secrets};
 
 /// The values of one request while it is built. The limits on its body and headers are checked afterwards.
 const MAX_VALUE_BYTES: usize = 4 << 20;
@@ -147,6 +147,11 @@ impl Plan {
                 .map(|it| it.to_string()),
             ..Request::default()
         };
+        if let Some(form) = form.as_ref().filter(|_| request.method.is_some()) {
+            request.form_page = context.url[..url::Position::AfterQuery].to_owned();
+            request.is_multipart =
+                form.is_multipart && !self.headers.iter().any(|(name, _)| name == "content-type");
+        }
         if form.is_some() || self.form.is_some() {
             let kept_query = url.query().filter(|_| form.is_none()).map(|query| format!("{query}&"));
             let fields = self.fields(form, context, &room)?;
@@ -165,9 +170,9 @@ impl Plan {
         if request.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > MAX_HEADERS {
             return Err("the request's headers are larger than 4 KiB".into());
         }
-        if request.body.as_ref().is_some_and(|body| body.len() > MAX_BODY) {
-            return Err("the request's body is larger than 32 KiB".into());
-        }
+        // An archive masks a password only in this encoding.
+        request.is_multipart &= request.body.as_deref().and_then(secrets::mask_body).is_none();
+        request.check_body()?;
         let url = crawlable(url).ok_or("the request's URL is not an http or https URL of at most 8 KiB")?;
         Ok(Planned { url, priority: self.priority, request, is_link: false })
     }
@@ -198,7 +203,7 @@ impl Plan {
             Some(Data::Value(carried)) => carried.get(name).cloned(),
             _ => None,
         };
-        let value = |name: &str| context.variables.get(name).map(|data| serde_json::json!(data));
+        let value = |name: &str| context.variables.get_local(name).map(|data| serde_json::json!(data));
         let mut carried = Map::new();
         for name in &self.carry {
             carried.entry(name).or_insert_with(|| value(name).or_else(|| earlier(name)).into());

@@ -3,81 +3,77 @@
 use std::borrow::Borrow;
 use std::sync::Arc;
 
+use chrono::NaiveDate;
 use serde_json::Value;
 use url::Url;
 
 use super::plan::{Context, Plan, UrlTemplate};
+use super::values::Values;
 use super::{Planned, Request};
 use crate::Data;
 use crate::budget::Budget;
 use crate::template::Variables;
 
 pub(crate) const MAX_REQUESTS: usize = 100_000;
+pub(crate) const TOO_MANY: &str = "`start` has over 100,000 requests; split the crawl, or use --seeds";
+/// Stands for today when a file is checked.
+pub(crate) const ANY_DAY: Option<NaiveDate> = NaiveDate::from_ymd_opt(2027, 1, 15);
 
 #[derive(Debug)]
 pub(crate) struct Start {
     pub url: UrlTemplate,
     pub plan: Plan,
-    /// None is empty.
     pub variables: Vec<(Arc<str>, Values)>,
 }
 
-#[derive(Debug)]
-pub(crate) enum Values {
-    List(Vec<Value>),
-    Range { from: i64, step: i64, count: usize },
-}
-
-impl Values {
-    pub(crate) fn len(&self) -> usize {
-        match self {
-            Self::List(values) => values.len(),
-            Self::Range { count, .. } => *count,
-        }
-    }
-
-    fn get(&self, at: usize) -> Value {
-        match self {
-            Self::List(values) => values.get(at).cloned().unwrap_or_default(),
-            Self::Range { from, step, .. } => {
-                from.wrapping_add(step.wrapping_mul(at.try_into().unwrap_or(0))).into()
-            }
-        }
-    }
-}
-
 impl Start {
-    pub(crate) fn len(&self) -> usize {
-        self.variables.iter().fold(1, |count, (_, values)| count.saturating_mul(values.len()))
-    }
-
     /// The work that all entries of a file may do.
     pub(crate) fn budget() -> Budget {
         Budget::new(10 * crate::budget::MAX_WORK, "the templates in `start` exceeded the work limit")
     }
 
-    /// The last variable changes fastest.
+    /// The last variable changes fastest. `globals` are those of the file.
     pub(crate) fn requests(
         &self,
+        globals: Globals,
         work: impl Borrow<Budget>,
-    ) -> impl Iterator<Item = Result<Planned, String>> {
-        (0..self.len()).map(move |mut rest| {
-            let value = |(name, values): &(Arc<str>, Values)| {
-                let at = rest.checked_rem(values.len()).unwrap_or(0);
-                rest = rest.checked_div(values.len()).unwrap_or(0);
-                (name.clone(), Data::Value(values.get(at)))
-            };
-            let own: Vec<_> = self.variables.iter().rev().map(value).collect();
-            // Only an absolute URL can be resolved against this.
-            let base = &Url::parse("about:blank").map_err(|error| error.to_string())?;
-            let variables = Variables { own: &own, outer: None };
-            let context =
-                Context { url: base, base, request: &Request::default(), variables, work: work.borrow() };
-            let url = self.url.render(&context)?.ok_or("the URL is missing")?;
-            if !url.username().is_empty() || url.password().is_some() {
-                return Err("a rule file is no place for a login; use `basic-auth` in the middleware".into());
+    ) -> Result<impl ExactSizeIterator<Item = Result<Planned, String>>, String> {
+        let mut lists = Vec::new();
+        let mut count = 1_usize;
+        for (name, values) in self.variables.iter().rev() {
+            let values = values.evaluate(&Variables { own: &globals, outer: None }, work.borrow())?;
+            count = count.saturating_mul(values.len());
+            if count > MAX_REQUESTS {
+                return Err(TOO_MANY.into());
             }
-            self.plan.build(url, None, &context)
-        })
+            lists.push((name.clone(), values));
+        }
+        Ok((0..count).map(move |mut rest| {
+            let mut own = Vec::new();
+            for (name, values) in &lists {
+                own.push((name.clone(), Data::Value(values[rest % values.len()].clone())));
+                rest /= values.len();
+            }
+            self.request(Variables { own: &globals, outer: None }.with(&own), work.borrow())
+        }))
     }
+
+    fn request(&self, variables: Variables<'_>, work: &Budget) -> Result<Planned, String> {
+        // Only an absolute URL can be resolved against this.
+        let base = &Url::parse("about:blank").map_err(|error| error.to_string())?;
+        let context = Context { url: base, base, request: &Request::default(), variables, work };
+        let url = self.url.render(&context)?.ok_or("the URL is missing")?;
+        if !url.username().is_empty() || url.password().is_some() {
+            return Err("a rule file is no place for a login; use `basic-auth` in the middleware".into());
+        }
+        self.plan.build(url, None, &context)
+    }
+}
+
+/// The variables `today` and `args`.
+pub(crate) type Globals = [(Arc<str>, Data); 2];
+
+pub(crate) fn globals(today: Option<NaiveDate>, args: &Value) -> Globals {
+    let today = today.map(|day| day.to_string()).into();
+    [("today".into(), Data::Value(today)), ("args".into(), Data::Value(args.clone()))]
 }

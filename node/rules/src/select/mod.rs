@@ -254,3 +254,57 @@ impl Selector for EmbeddedJson {
         failure.map_or(Ok(Flow::Continue), Err)
     }
 }
+
+/// Selects from HTML or JSON that is the text of a value.
+#[derive(Debug)]
+pub(super) struct Inside {
+    pub outer: Box<dyn Selector>,
+    /// Fallbacks in order.
+    pub inner: std::sync::Arc<[Box<dyn Selector>]>,
+}
+
+impl Selector for Inside {
+    fn reads(&self, format: Format) -> bool {
+        self.outer.reads(format)
+    }
+
+    fn yields(&self) -> Format {
+        self.inner.first().map_or(Format::Html, |inner| inner.yields())
+    }
+
+    fn project<'p>(&self, context: &'p mut Projection) -> Option<&'p mut Projection> {
+        self.outer.project(context)?.keep_all();
+        None
+    }
+
+    fn select<'a>(
+        &self,
+        document: &'a Document<'a>,
+        context: &Node<'a>,
+        visit: Visit<'_, 'a>,
+    ) -> Result<Flow, String> {
+        for inner in self.inner.iter() {
+            let mut found = false;
+            let flow = self.outer.select(document, context, &mut |node| {
+                let root = if node.is_null() || document.text(&node)?.trim().is_empty() {
+                    return Ok(Flow::Continue);
+                } else if inner.reads(Format::Json) {
+                    let embedded = document.embedded_json(&node)?;
+                    Node::Json(
+                        embedded.values.first().ok_or_else(|| embedded.error.clone().unwrap_or_default())?,
+                    )
+                } else {
+                    document.embedded_html(&node)?
+                };
+                inner.select(document, &root, &mut |node| {
+                    found = true;
+                    visit(node)
+                })
+            })?;
+            if found {
+                return Ok(flow);
+            }
+        }
+        Ok(Flow::Continue)
+    }
+}

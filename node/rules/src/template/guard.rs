@@ -75,6 +75,7 @@ pub(super) fn insert<'s>(plain: &Instructions<'s>) -> Instructions<'s> {
         ) {
             code.push(instruction.clone());
         } else {
+            code.extend(super::operands::check(instruction, &code).into_iter().flatten());
             push_checked(&mut code, instruction.clone());
         }
     }

@@ -1,7 +1,9 @@
 //! Jinja templates and expressions. They have no loader, so no access to files, and their fuel counts towards the page's work.
 
 mod code;
+mod dates;
 mod guard;
+mod operands;
 mod size;
 pub(super) mod usage;
 
@@ -49,6 +51,8 @@ fn environment(for_url: bool) -> Environment<'static> {
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.remove_global("debug");
     guard::register(&mut environment);
+    operands::register(&mut environment);
+    dates::register(&mut environment);
     // Null is passed in as undefined, so that it is never printed as a word.
     environment.add_test("none", |value: &minijinja::Value| value.is_none() || value.is_undefined());
     environment.set_formatter(move |out, _, value| {
@@ -91,6 +95,13 @@ pub(super) struct Variables<'v> {
 impl<'v> Variables<'v> {
     pub(super) fn with(&'v self, own: &'v [(Arc<str>, Data)]) -> Self {
         Self { own, outer: Some(self) }
+    }
+
+    /// The same without the globals, which are outermost.
+    pub(super) fn get_local(&self, name: &str) -> Option<&'v Data> {
+        let outer = self.outer?;
+        let own = self.own.iter().find(|(own, _)| **own == *name);
+        own.map(|(_, value)| value).or_else(|| outer.get_local(name))
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&'v Data> {

@@ -10,6 +10,7 @@ mod metadata;
 mod requests;
 mod templates;
 mod types;
+mod values;
 
 use dolomedes_document::scan::ContentType;
 use serde_json::{Value, json};

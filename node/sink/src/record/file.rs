@@ -20,6 +20,17 @@ const EXTENSIONS: [(&str, &str); 10] = [
     ("text/csv", "csv"),
 ];
 
+/// For files without a name. Servers also give some of these types to other formats.
+const OFFICE: [(&str, &str); 6] = [
+    ("wordprocessingml.document", "docx"),
+    ("spreadsheetml.sheet", "xlsx"),
+    ("presentationml.presentation", "pptx"),
+    ("/msword", "doc"),
+    (".ms-excel", "xls"),
+    ("/zip", "zip"),
+];
+const SCRIPTS: [&str; 9] = ["php", "asp", "aspx", "ashx", "axd", "jsp", "cfm", "cgi", "do"];
+
 /// A file for the sinks to store.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoredFile {
@@ -32,20 +43,38 @@ pub struct StoredFile {
 }
 
 impl StoredFile {
-    /// Names a response's body.
-    pub fn new(url: &Url, media_type: Option<&str>, bytes: Bytes) -> Self {
-        let path = Self::path_for(url, media_type, blake3::hash(&bytes));
-        Self { path, bytes }
+    /// Names a body.
+    pub fn new(extension: Option<String>, bytes: Bytes) -> Self {
+        Self { path: Self::path_for(extension, blake3::hash(&bytes)), bytes }
+    }
+
+    /// The extension of the file's name in a `Content-Disposition` header, or else in the URL, unless that names a script.
+    pub fn extension_named(url: &Url, disposition: Option<&str>) -> Option<String> {
+        let parameters = disposition.into_iter().flat_map(|text| text.split(';'));
+        let stated = parameters.filter(|it| it.trim().to_ascii_lowercase().starts_with("filename"));
+        for name in stated.chain([url.path()]) {
+            let Some((_, extension)) = name.trim().trim_end_matches('"').rsplit_once('.') else { continue };
+            let extension = extension.to_ascii_lowercase();
+            let is_plain =
+                (1..=5).contains(&extension.len()) && extension.bytes().all(|it| it.is_ascii_alphanumeric());
+            if is_plain && !SCRIPTS.contains(&&*extension) {
+                return Some(extension);
+            }
+        }
+        None
+    }
+
+    /// The extension of a file with this type, whose name has the one `named`.
+    pub fn extension(media_type: Option<&str>, named: Option<String>) -> Option<String> {
+        let known = EXTENSIONS.iter().find(|(known, _)| Some(*known) == media_type);
+        let office = || OFFICE.iter().find(|(end, _)| media_type.is_some_and(|it| it.ends_with(end)));
+        known.map(|(_, it)| (*it).to_owned()).or(named).or_else(|| office().map(|(_, it)| (*it).to_owned()))
     }
 
     /// The path of a body with this `digest`.
-    pub fn path_for(url: &Url, media_type: Option<&str>, digest: blake3::Hash) -> String {
+    pub fn path_for(extension: Option<String>, digest: blake3::Hash) -> String {
         let digest = digest.to_hex();
-        let known = EXTENSIONS.iter().find(|(known, _)| Some(*known) == media_type).map(|(_, it)| *it);
-        let is_plain =
-            |text: &&str| (1..=5).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_alphanumeric());
-        let extension = known.or_else(|| Some(url.path().rsplit_once('.')?.1).filter(is_plain));
-        let extension = extension.map(|it| format!(".{}", it.to_ascii_lowercase())).unwrap_or_default();
+        let extension = extension.map(|it| format!(".{it}")).unwrap_or_default();
         format!("{FILES_DIR}/{}/{digest}{extension}", &digest[..2])
     }
 }

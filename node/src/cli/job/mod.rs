@@ -248,7 +248,11 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
     let mut options = options.or_else_from(from_file.options);
     dolomedes_crawl::middleware::spec::inline_files(&mut options.network.middleware).map_err(Usage)?;
     if let Some(path) = options.rules.take() {
-        options.rules_text = Some(dolomedes_items::RuleVersion::load(&path).map_err(Usage)?.text);
+        options.rules_text = Some(
+            dolomedes_items::RuleVersion::load_with(&path, &std::mem::take(&mut options.arg))
+                .map_err(Usage)?
+                .text,
+        );
     }
     dolomedes_crawl::config::transport::embed_identity(&mut options.network).map_err(Usage)?;
     let ca = match options.network.ca_file.take() {

@@ -3,6 +3,7 @@
 mod cases;
 mod pages;
 mod published;
+mod repair;
 mod trial;
 
 use std::{io::Write as _, path::PathBuf, time::Duration};
@@ -42,6 +43,9 @@ enum RulesCommand {
     Try(Box<trial::TryArgs>),
     /// Check a rule file against saved pages and their expected results; exits with 1 if any differs
     Test(cases::TestArgs),
+    /// Learn the selectors of a rule file again from its last good items, and print the changes as a diff; exits with 1 if any
+    /// broken field remains
+    Repair(Box<repair::RepairArgs>),
     /// Print the JSON Schema of rule files, for editors
     Schema,
     /// Replace the rules of a job on all nodes
@@ -50,6 +54,9 @@ enum RulesCommand {
         job: JobArgs,
         /// Rule file
         file: PathBuf,
+        /// Set one of the `args` of the rules (repeatable) [default: as in the current version]
+        #[arg(long, value_name = "NAME=VALUE")]
+        arg: Vec<String>,
     },
     /// List the versions of a job's rules, oldest first
     History {
@@ -80,10 +87,21 @@ struct InitArgs {
     /// An http or https URL, or a local HTML or JSON file
     #[arg(value_name = "URL|FILE")]
     document: String,
+    /// A field and the value that it has on this page, such as price=19.99 (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", value_parser = example)]
+    example: Vec<(String, String)>,
     #[command(flatten)]
     network: NetworkOptions,
     #[command(flatten)]
     render: pages::RenderArgs,
+}
+
+fn example(text: &str) -> Result<(String, String), &'static str> {
+    let parts =
+        text.split_once('=').filter(|(name, value)| !name.trim().is_empty() && !value.trim().is_empty());
+    parts
+        .map(|(name, value)| (name.trim().to_owned(), value.to_owned()))
+        .ok_or("expected NAME=VALUE, such as price=19.99")
 }
 
 /// Runs the command.
@@ -108,7 +126,12 @@ async fn init(args: &InitArgs) -> anyhow::Result<Report> {
         .map_err(Usage)?
         .open(&args.document, Default::default())
         .await?;
-    let draft = on_pool(move || dolomedes_rules::draft(&input.page())).await;
+    let examples = args.example.clone();
+    let draft = on_pool(move || match examples[..] {
+        [] => dolomedes_rules::draft(&input.page()),
+        _ => dolomedes_rules::draft_from_examples(&input.page(), &examples),
+    })
+    .await;
     let text = draft
         .context("the draft failed with an internal error; please report this page")?
         .map_err(anyhow::Error::msg)?;
@@ -136,9 +159,14 @@ async fn execute(command: RulesCommand, exit: &mut Exit) -> anyhow::Result<Repor
             ))
         }
         RulesCommand::Try(args) => trial::run(&args).await,
-        RulesCommand::Publish { job, file } => {
-            let version = RuleVersion::load(&file).map_err(Usage)?;
-            History::load(job).await?.publish(version).await
+        RulesCommand::Repair(args) => repair::run(&args, exit).await,
+        RulesCommand::Publish { job, file, arg } => {
+            let text = RuleVersion::load_with(&file, &arg).map_err(Usage)?.text;
+            let history = History::load(job).await?;
+            let args = [dolomedes_items::args_of(history.find(None, 0)?), arg].concat();
+            history
+                .publish(RuleVersion::parse(dolomedes_items::with_args(&text, &args)?).map_err(Usage)?)
+                .await
         }
         RulesCommand::History { job } => Ok(History::load(job).await?.list()),
         RulesCommand::Diff { job, old, new } => {

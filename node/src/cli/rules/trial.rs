@@ -38,6 +38,9 @@ pub(super) struct TryArgs {
     /// The values that were carried to the document, as a JSON object
     #[arg(long, value_name = "JSON", requires = "document")]
     carried: Option<String>,
+    /// Set one of the `args` of the rules (repeatable)
+    #[arg(long, value_name = "NAME=VALUE")]
+    arg: Vec<String>,
     /// Also fetch up to this many of the requests that the rules make on the same host, and show their results
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1_000))]
     follow: u16,
@@ -168,9 +171,12 @@ fn first_request(args: &TryArgs, version: &RuleVersion) -> anyhow::Result<Reques
 }
 
 pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
-    let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
+    let version = Arc::new(RuleVersion::load_with(&args.rules, &args.arg).map_err(Usage)?);
     let network = resolve::network(&args.network).map_err(Usage)?;
-    let start = version.rules.start().next();
+    let today = dolomedes_options::clock::rfc3339_ms(dolomedes_options::clock::wall_ms())
+        .get(..10)
+        .and_then(|day| day.parse().ok());
+    let start = version.rules.start_on(today).next().transpose().map_err(anyhow::Error::msg)?;
     let url = match &args.document {
         Some(document) => Pages::url_of(document)?.or(args.url.clone()),
         None => start.as_ref().map(|start| start.url.clone()),

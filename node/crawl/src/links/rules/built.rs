@@ -63,7 +63,8 @@ impl Source<'_> {
         let referrer = page.or_else(|| Some(Task::referrer_of(&self.task.url, self.root.as_ref())));
         let task = Task { referrer, ..Task::page(url.to_string(), depth) };
         let mut message = self.message_with(&url, Some(written), &task, request, identity);
-        if message.payload.len() > MAX_PAYLOAD_BYTES {
+        let is_packed = !is_file && prost::Message::encoded_len(request) > task::MAX_PLAIN_REQUEST;
+        if message.payload.len() > MAX_PAYLOAD_BYTES || is_packed && !rules.is_reconciled {
             return LinkVerdict::Skipped(SkipReason::TooLong);
         }
         // A listing's next page goes ahead of the last visits of its former pages, which may hold the same keys.

@@ -21,7 +21,7 @@ use dolomedes_document::{
 };
 use dolomedes_items::{Comparison, Input, Pending, RuleVersion};
 use dolomedes_netproto::fetch::{Cut, Fetched};
-use dolomedes_rules::{Page, RenderMode, Rendering, Request, Step};
+use dolomedes_rules::{Content, ContentFormat, Page, RenderMode, Rendering, Request, Step};
 use dolomedes_sink::record::{RenderRecord, millis};
 use http::{HeaderValue, header};
 use url::Url;
@@ -209,11 +209,16 @@ impl Renderer {
         }
         let (dom, log) = run.await?;
         let html = String::from_utf8_lossy(&dom.response.body);
+        let (old_text, new_text) = (text_of(url, response).await, text_of(url, &dom.response).await);
         let has_gained = outline::has_gained(url, &fetched.text, &html)
+            || has_replaced_line(&old_text, &new_text)
             || Extracted::of(target, &dom.response).await != before;
         // A page that could not finish says nothing about the others, and its notes must reach the user.
         let is_open = is_suspect && (dom.is_partial || dom.navigation.is_some());
-        let mut is_kept = has_gained || is_open || outline::differs(url, &fetched.text, &html);
+        let mut is_kept = has_gained
+            || is_open
+            || old_text != new_text
+            || outline::has_other_links(url, &fetched.text, &html);
         if let Some(mut verdicts) = verdicts() {
             if has_gained || !is_open {
                 verdicts.learn(&host, group, is_suspect, has_gained);
@@ -338,6 +343,23 @@ fn is_document(response: &Fetched) -> bool {
     let is_sitemap =
         DocumentKind::of(None, body) != DocumentKind::Html && dolomedes_document::sitemap::is_sitemap(body);
     !body.is_empty() && body.len() <= browser::MAX_BODY && !is_sitemap
+}
+
+/// What a reader sees of a page.
+async fn text_of(url: &Url, response: &Fetched) -> String {
+    let (url, content_type, body) = (url.clone(), ContentType::of(&response.headers), response.body.clone());
+    let text = dolomedes_items::on_pool(move || {
+        let page = Page { url: &url, content_type: content_type.as_ref(), body: &body };
+        dolomedes_rules::extract(&page, None, Some(Content { format: ContentFormat::Text, main: false }))
+            .content
+    });
+    text.await.ok().flatten().unwrap_or_default()
+}
+
+/// Whether a script has changed some of the text, and not only added or removed some.
+fn has_replaced_line(old: &str, new: &str) -> bool {
+    let (old, new): (HashSet<_>, HashSet<_>) = (old.lines().collect(), new.lines().collect());
+    !old.is_subset(&new) && !new.is_subset(&old)
 }
 
 /// What the rules find in a page.

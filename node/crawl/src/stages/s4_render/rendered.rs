@@ -120,8 +120,7 @@ impl PageRender<'_> {
         let Some(mut dom) = dom else { return Ok(Some(rendered)) };
         self.report(&dom, draft);
         rendered.error = dom.may_improve.then_some(ErrorCode::Resource);
-        rendered.screenshot =
-            dom.screenshot.map(|png| StoredFile::new(&plan.work.url, Some("image/png"), png));
+        rendered.screenshot = dom.screenshot.map(|png| StoredFile::new(Some("png".into()), png));
         rendered.archived.dom = response.wire.is_some().then(|| dom.response.body.clone());
         rendered.navigation = dom.navigation;
         rendered.is_partial = dom.is_partial || log.has_doubtful_data;

@@ -12,9 +12,10 @@ use dolomedes_items as items;
 use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion};
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::{ChangeBy, clock::Clock};
-use dolomedes_rules::{Content, ContentFormat, Problem};
+use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem};
 use dolomedes_sink::sink::{Catalog, ColumnTypes};
 
+use super::days::Days;
 use crate::{
     config::CrawlConfig, frontier::Frontier, model::job::JobDirs, stages::s1_plan::Plan, status::watch::Watch,
 };
@@ -38,6 +39,7 @@ pub(crate) struct Extractor {
     /// Whether the run was started with a browser.
     renders: bool,
     origin: Origin,
+    days: Days,
     catalog: Catalog,
     job: String,
     watch: Arc<Watch>,
@@ -71,6 +73,7 @@ impl Extractor {
             compares_text,
             renders,
             origin,
+            days: Days::new(frontier.clone(), &place.job, clock),
             catalog: Catalog::new(&place.sinks),
             job: place.job.clone(),
             watch,
@@ -88,6 +91,43 @@ impl Extractor {
     /// The version for the next page.
     pub(crate) fn current(&self) -> Option<Arc<RuleVersion>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// `None` if the rules do not depend on it.
+    pub(crate) async fn day_of_current_round(&self) -> anyhow::Result<Option<NaiveDate>> {
+        if !self.current().is_some_and(|it| it.rules.uses_today()) {
+            return Ok(None);
+        }
+        Ok(Some(self.days.of_round(self.days.current_round().await?).await?))
+    }
+
+    /// Without a leader there is none, but then no result is committed either.
+    async fn day_of(&self, version: Option<&RuleVersion>, plan: &Plan<'_>) -> Option<NaiveDate> {
+        version.filter(|it| it.rules.uses_today())?;
+        Box::pin(self.days.of_round(plan.round())).await.ok()
+    }
+
+    /// The lines of the items that a failed request gives with `keep-failed`. Their keys are not claimed, so that a retry can.
+    pub(crate) async fn extract_failed(
+        &self,
+        version: Arc<RuleVersion>,
+        plan: &Plan<'_>,
+        fetched_at: &str,
+        mut with: Comparison,
+    ) -> bytes::Bytes {
+        with.today = self.day_of(Some(&version), plan).await;
+        let input = Input {
+            url: plan.work.url.clone(),
+            request: plan.request().clone(),
+            content_type: None,
+            headers: http::HeaderMap::new(),
+            body: bytes::Bytes::new(),
+            truncated: false,
+            fetched_at: fetched_at.to_owned(),
+        };
+        let mut output = Pending::start(input, Some(version), None, false, with).finish().await;
+        output.settle_offline(&mut Default::default());
+        output.lines
     }
 
     /// Whether records have a `content` key.
@@ -109,8 +149,9 @@ impl Extractor {
         plan: &Plan<'_>,
         response: &Fetched,
         fetched_at: &str,
-        with: Comparison,
+        mut with: Comparison,
     ) -> Output {
+        with.today = self.day_of(version.as_deref(), plan).await;
         let needs_only_rules = self.content.is_none() && !self.metadata && with.last.is_empty();
         if version.is_none() && needs_only_rules {
             return Output::default();
@@ -199,7 +240,11 @@ impl Extractor {
             Origin::None => Ok(None),
             Origin::File(path) => {
                 let path = path.clone();
-                tokio::task::spawn_blocking(move || items::read_rules(&path).map(Some)).await?
+                let args = self.current().map(|it| items::args_of(&it.text)).unwrap_or_default();
+                tokio::task::spawn_blocking(move || {
+                    items::with_args(&items::read_rules(&path)?, &args).map(Some)
+                })
+                .await?
             }
             Origin::Published(frontier) => {
                 let published = frontier.checkpoint(&items::checkpoint_name(&self.job)).await?;

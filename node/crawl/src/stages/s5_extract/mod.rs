@@ -1,5 +1,6 @@
 //! Stage 5: reads the items, the content and the links of a page.
 
+mod days;
 pub(crate) mod extractor;
 pub(crate) mod listings;
 pub(crate) mod page;

@@ -97,7 +97,7 @@ impl Comparer {
             version: (self.links.is_reconciled && self.marks_changes(plan))
                 .then_some(plan.revisit.granted.now),
             id_url,
-            is_partial: false,
+            ..Comparison::default()
         }
     }
 
@@ -118,7 +118,7 @@ impl Comparer {
         let source = plan.source(&self.links, self.reporter.now_ms());
         plan.memory.listed =
             found.listed.clone().or_else(|| self.ends.conclude(&source, plan, rules, links, draft));
-        plan.memory.was_start |= self.links.starts.contains(&plan.page());
+        plan.memory.was_start |= self.links.starts().contains(&plan.page());
         let inventory = found.into_inventory(plan, rules, expected, end, links, draft);
         if let Some(body) = &mut reading.body {
             body.items.iter_mut().for_each(Digests::forget_keys);

@@ -10,6 +10,7 @@ use dolomedes_options::redact;
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Download, Planned, Request};
 use dolomedes_sink::record::{SkipReason, StoredFile};
+use http::header::CONTENT_DISPOSITION;
 use lru::LruCache;
 use url::Url;
 
@@ -159,6 +160,13 @@ impl Downloads {
                 if draft.streamed.is_none() {
                     self.remember(plan, file);
                 }
+                if file.path.ends_with(".html") && !plan.work.url.path().contains(".htm") {
+                    let text = format!(
+                        "the file {} is an HTML page; check that it is no error or login",
+                        redact::url_and_query(plan.work.url.as_str())
+                    );
+                    self.reporter.warn("downloads", text);
+                }
                 draft.optional.file = Some(file.path.clone());
                 item.settle_file(Ok(file.path.clone()));
             }
@@ -174,6 +182,18 @@ impl Downloads {
     }
 }
 
+/// Whether the body is HTML although its name promises another kind of file.
+fn is_page_instead(extension: Option<&str>, body: &[u8]) -> bool {
+    const FILES: &str =
+        "pdf doc docx xls xlsx ppt pptx odt ods csv json zip gz tar jpg jpeg png gif webp avif mp3 mp4 epub";
+    let start = body.trim_ascii_start().get(..14).unwrap_or_default().to_ascii_lowercase();
+    // Many servers label an HTML table as a spreadsheet.
+    let is_table = extension == Some("xls");
+    (start.starts_with(b"<!doctype html") || start.starts_with(b"<html"))
+        && !is_table
+        && FILES.split(' ').any(|it| Some(it) == extension)
+}
+
 fn file_of(plan: &Plan<'_>, response: Option<&Fetched>, draft: &mut Draft) -> Result<StoredFile, String> {
     // Whether that is a shortfall is decided as for a page.
     if let Some(error) = &draft.page.error {
@@ -182,15 +202,20 @@ fn file_of(plan: &Plan<'_>, response: Option<&Fetched>, draft: &mut Draft) -> Re
     let cause = match response {
         _ if draft.page.truncated => "it is incomplete or larger than --max-body",
         Some(response) if response.status.is_success() => {
-            let url = &plan.work.url;
             let media_type = draft.page.content_type.as_deref();
-            return Ok(match &draft.streamed {
-                Some(body) => StoredFile {
-                    path: StoredFile::path_for(url, media_type, body.digest()),
-                    bytes: Bytes::new(),
-                },
-                None => StoredFile::new(url, media_type, response.body.clone()),
-            });
+            let disposition = response.headers.get(CONTENT_DISPOSITION).and_then(|it| it.to_str().ok());
+            let named = StoredFile::extension_named(&plan.work.url, disposition);
+            if !is_page_instead(named.as_deref(), &response.body) {
+                let extension = StoredFile::extension(media_type, named);
+                return Ok(match &draft.streamed {
+                    Some(body) => StoredFile {
+                        path: StoredFile::path_for(extension, body.digest()),
+                        bytes: Bytes::new(),
+                    },
+                    None => StoredFile::new(extension, response.body.clone()),
+                });
+            }
+            "the server has sent an HTML page in its place, such as an error or a login"
         }
         _ => "it redirects out of scope; allow the target with --assets-host",
     };

@@ -203,8 +203,14 @@ fn outcome(plan: &Plan<'_>, end: End, draft: &Draft) -> Outcome {
         End::Refused(_) | End::Retired => None,
     };
     match reason {
-        // The item of a download has been passed on, and a redrive would write it a second time.
-        Some(code) if plan.request().download.is_none() => {
+        // The retry of an item's first failed file also requests its later ones, and writes it again.
+        Some(code)
+            if plan
+                .request()
+                .download
+                .as_ref()
+                .is_none_or(|it| !dolomedes_items::Held::has_failed_before(&it.id)) =>
+        {
             Outcome::Dead { reason: code.text().into(), units, bytes }
         }
         _ => Outcome::Done { units, bytes },

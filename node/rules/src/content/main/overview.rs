@@ -22,7 +22,7 @@ pub(super) fn select<'a>(mut view: View<'a>, page: &Element<'a>, declared: Decla
     let root =
         landmark(page).filter(|main| 10 * main.text.all > page.text.all || main.has_title).unwrap_or(page);
     view.root = root.node;
-    remove_frame(root, root.text.all, false, &mut view.removed);
+    remove_frame(root, root.text.all, false, declared.is_product, &mut view.removed);
     // A category may declare each of its products.
     if declared.is_product && 2 * in_cards(root) < root.text.all {
         remove_other_products(root, &mut view.removed);
@@ -68,7 +68,13 @@ fn remove_repeats<'a>(
     }
 }
 
-fn remove_frame(element: &Element<'_>, total: usize, in_card: bool, removed: &mut HashSet<NodeId>) {
+fn remove_frame(
+    element: &Element<'_>,
+    total: usize,
+    in_card: bool,
+    is_product: bool,
+    removed: &mut HashSet<NodeId>,
+) {
     let cards = card_kind(element);
     for child in &element.children {
         let in_card = in_card || cards == Some(child.kind());
@@ -77,15 +83,23 @@ fn remove_frame(element: &Element<'_>, total: usize, in_card: bool, removed: &mu
             Hint::None | Hint::Caption => false,
             Hint::Certain => true,
             _ if is_most => false,
+            Hint::Likely if is_product && is_order_form(child) => false,
             Hint::Likely => !in_card && !child.has_title && boilerplate::is_frame(child.node.value()),
             Hint::Footer | Hint::Secondary => !in_card,
         };
         if is_frame || is_label_for_screen_readers(child) {
             removed.insert(child.node.id());
         } else {
-            remove_frame(child, total, in_card, removed);
+            remove_frame(child, total, in_card, is_product, removed);
         }
     }
+}
+
+/// It may state the stock and the options.
+fn is_order_form(element: &Element<'_>) -> bool {
+    let value = |name| crate::html::attribute(element.node.value(), name).unwrap_or_default();
+    element.tag() == "form"
+        && [value("action"), value("class")].iter().any(|it| it.contains("cart") || it.contains("basket"))
 }
 
 /// Removes the cards around one product.

@@ -3,7 +3,6 @@
 //! ids in paths.
 
 use std::{
-    borrow::Cow,
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Write},
     path::{Path, PathBuf},
@@ -12,6 +11,7 @@ use std::{
 use dolomedes_options::clock::rfc3339_ms;
 
 use super::super::{Result, SinkError, output::replace};
+use super::post_key::with_body;
 
 /// Sorted files merged at once.
 const FAN_IN: usize = 64;
@@ -42,36 +42,6 @@ pub(super) fn line(entry: &Entry<'_>, offset: u64, length: u64, file: &str) -> S
     format!(r#"{key} {time} {{"url": {url}, {mime}{status}"digest": "{digest}", {position}}}"#) + "\n"
 }
 
-/// The URL under which replay tools look for a request with a body, so that it does not answer a GET of its URL.
-fn with_body<'a>(url: &'a str, request: &[u8]) -> Cow<'a, str> {
-    let method =
-        request.split(|byte| *byte == b' ').next().filter(|it| matches!(*it, b"POST" | b"PUT" | b"PATCH"));
-    let Some((method, end)) = method.zip(memchr::memmem::find(request, b"\r\n\r\n")) else {
-        return url.into();
-    };
-    let (method, body) = (String::from_utf8_lossy(method), String::from_utf8_lossy(&request[end + 4..]));
-    let fields = match serde_json::from_str::<serde_json::Value>(&body) {
-        Ok(json) => {
-            let mut pairs = url::form_urlencoded::Serializer::new(String::new());
-            flatten("", &json, &mut pairs);
-            pairs.finish().into()
-        }
-        Err(_) => body,
-    };
-    let separators = (if url.contains('?') { '&' } else { '?' }, if fields.is_empty() { "" } else { "&" });
-    format!("{url}{}__wb_method={method}{}{fields}", separators.0, separators.1).into()
-}
-
-/// Each scalar under the name of its nearest member.
-fn flatten(name: &str, value: &serde_json::Value, pairs: &mut url::form_urlencoded::Serializer<'_, String>) {
-    match value {
-        serde_json::Value::Object(members) => members.iter().for_each(|(name, it)| flatten(name, it, pairs)),
-        serde_json::Value::Array(values) => values.iter().for_each(|it| flatten(name, it, pairs)),
-        serde_json::Value::String(text) => _ = pairs.append_pair(name, text),
-        other => _ = pairs.append_pair(name, &other.to_string()),
-    }
-}
-
 pub(super) fn status(head: &[u8]) -> String {
     let line = head.split(|&byte| byte == b'\r').next().unwrap_or(head);
     let word = line.split(|&byte| byte == b' ').nth(1).unwrap_or(b"");
@@ -79,7 +49,7 @@ pub(super) fn status(head: &[u8]) -> String {
 }
 
 /// The first `content-type` without its parameters.
-fn content_type(head: &[u8]) -> Option<String> {
+pub(super) fn content_type(head: &[u8]) -> Option<String> {
     head.split(|&byte| byte == b'\n').skip(1).find_map(|line| {
         let colon = line.iter().position(|&byte| byte == b':')?;
         let value = line[..colon].eq_ignore_ascii_case(b"content-type").then(|| &line[colon + 1..])?;

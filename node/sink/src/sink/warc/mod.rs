@@ -5,6 +5,7 @@
 
 mod cdxj;
 mod gzip;
+mod post_key;
 mod record;
 mod seen;
 pub(super) mod whole;

@@ -236,7 +236,9 @@ fn response<'a>(
     };
     let payload = known.and_then(|it| it[..].try_into().ok()).unwrap_or_else(|| sha1(&[&exchange.body]));
     // Truncated payloads may differ in their missing part, and deduplicating an empty one saves nothing.
-    let comparable = exchange.truncated.is_none() && about.body.len() > 0;
+    // Replay tools find an original by its URL alone.
+    let is_get = exchange.request_head.is_empty() || exchange.request_head.starts_with(b"GET ");
+    let comparable = exchange.truncated.is_none() && about.body.len() > 0 && is_get;
     let original =
         seen.get(&payload).filter(|it| comparable && (capture.is_none() || *it.url == about.url)).cloned();
     let mut header = about.begin(if original.is_some() { "revisit" } else { "response" }, &about.response);

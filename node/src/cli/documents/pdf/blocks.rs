@@ -156,14 +156,22 @@ fn table_at(lines: &[Line]) -> Option<Table<'_>> {
     Table::at_start(&lines[..lines.len().min(MAX_TABLE_LINES)])
 }
 
-pub(super) fn write(mut lines: &[Line], markdown: bool) -> String {
-    let style = Style::of(lines);
+pub(super) fn write(lines: &[Line], markdown: bool) -> String {
+    write_in(&Style::of(lines), lines, markdown)
+}
+
+fn write_in(style: &Style, mut lines: &[Line], markdown: bool) -> String {
     let mut blocks = Vec::new();
     while let Some(first) = lines.first() {
         let taken;
         if let Some(table) = table_at(lines) {
             taken = table.lines;
-            blocks.push(table.write(markdown));
+            match table.text_columns() {
+                Some(columns) => {
+                    blocks.extend(columns.iter().map(|column| write_in(style, column, markdown)))
+                }
+                None => blocks.push(table.write(markdown)),
+            }
         } else if let Some(level) = style.heading_level(first) {
             taken = block(lines, |above, rest| {
                 style.heading_level(&rest[0]) == Some(level)

@@ -13,6 +13,7 @@ const CELL_GAP: f32 = 0.9;
 const MONOSPACED: [&str; 6] = ["courier", "mono", "consol", "cmtt", "sftt", "nimbusmon"];
 
 /// Text between wide gaps.
+#[derive(Clone)]
 pub(super) struct Cell {
     pub left: f32,
     pub right: f32,
@@ -21,6 +22,7 @@ pub(super) struct Cell {
     pub text: String,
 }
 
+#[derive(Clone)]
 pub(super) struct Line {
     pub page: u32,
     /// The baseline, from the bottom of the page.

@@ -67,7 +67,7 @@ pub(super) fn parse(file: &[u8], request: Request) -> anyhow::Result<Reply> {
     Ok(Reply {
         content: (!text.is_empty()).then_some(text),
         notes,
-        title: found.title,
+        title: found.title.filter(|title| !matches!(&*title.to_lowercase(), "untitled" | "(anonymous)")),
         subject: found.subject,
         author: found.author,
         dates: [found.creation_date, found.mod_date].map(|date| iso_date(&date?)),

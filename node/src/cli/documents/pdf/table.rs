@@ -1,6 +1,6 @@
 //! Finds tables: lines whose cells leave the same vertical bands empty.
 
-use super::lines::Line;
+use super::lines::{Cell, Line};
 
 /// Rows with several cells.
 const MIN_ROWS: usize = 3;
@@ -37,8 +37,11 @@ impl<'a> Table<'a> {
             }
             columns = widened;
             rows += usize::from(line.cells.len() > 1);
-            // A last line that starts in the first column may be the next paragraph.
+            // A line that has only the first column may be a paragraph, as between the entries of a reference.
             let continues_cell = line.left() > columns[0].right;
+            if line.cells.len() == 1 && !continues_cell && columns.len() == 2 {
+                break;
+            }
             if rows >= MIN_ROWS && (line.cells.len() > 1 || continues_cell) {
                 table = Some(Self { lines: &lines[..=index], columns: columns.clone() });
             }
@@ -50,8 +53,27 @@ impl<'a> Table<'a> {
         let rows = || self.lines.iter().filter(|line| line.cells.len() > 1);
         let is_list =
             self.columns.len() == 2 && rows().all(|row| super::blocks::is_marker(&row.cells[0].plain));
+        !is_list && !self.lines.iter().all(|line| line.is_code)
+    }
+
+    /// The lines of each column, if these hold running text. The library finds only long columns.
+    pub(super) fn text_columns(&self) -> Option<Vec<Vec<Line>>> {
+        let rows = || self.lines.iter().filter(|line| line.cells.len() > 1);
         let shortest: usize = rows().filter_map(|row| row.cells.iter().map(|it| it.plain.len()).min()).sum();
-        !is_list && !self.lines.iter().all(|line| line.is_code) && shortest <= MAX_CELL_CHARS * rows().count()
+        if shortest <= MAX_CELL_CHARS * rows().count() {
+            return None;
+        }
+        let mut columns = vec![Vec::new(); self.columns.len()];
+        for line in self.lines {
+            for cell in &line.cells {
+                columns[self.column_of(cell)].push(Line { cells: vec![cell.clone()], ..*line });
+            }
+        }
+        Some(columns)
+    }
+
+    fn column_of(&self, cell: &Cell) -> usize {
+        self.columns.iter().rposition(|column| column.left <= cell.left).unwrap_or(0)
     }
 
     pub(super) fn write(&self, markdown: bool) -> String {
@@ -59,7 +81,7 @@ impl<'a> Table<'a> {
         for line in self.lines {
             let mut row = vec![String::new(); self.columns.len()];
             for cell in &line.cells {
-                let column = self.columns.iter().rposition(|column| column.left <= cell.left).unwrap_or(0);
+                let column = self.column_of(cell);
                 let text = if markdown { cell.text.replace('|', "\\|") } else { cell.text.clone() };
                 if !row[column].is_empty() {
                     row[column].push(' ');

@@ -1,0 +1,197 @@
+//! Drafts a rule from values that the user has seen on a page.
+
+use serde_json::Value;
+
+use super::candidates::{self, Rank, Wanted, is_same, names_former};
+use super::next;
+use super::outline::{self, Field, Rule, quote};
+use super::trial::{MAX_CANDIDATES, Trial, is_missing, with_root};
+use crate::convert::{Locale, Type};
+use crate::html::attribute;
+use crate::values::collapse_whitespace;
+use crate::{Page, RuleSet};
+
+/// Blocks that make a list.
+const MIN_BLOCKS: usize = 3;
+/// Selectors of blocks that are tried.
+const MAX_LISTS: usize = 12;
+
+/// One way to read an example.
+struct Reading {
+    value: Value,
+    kind: Option<(&'static str, Type)>,
+    locale: Option<String>,
+}
+
+impl Reading {
+    fn wanted(&self) -> Wanted<'_> {
+        let locale = self.locale.as_deref().and_then(|locale| Locale::parse(locale).ok());
+        Wanted { value: &self.value, kind: self.kind.map(|(_, kind)| kind), locale }
+    }
+
+    fn options(&self) -> String {
+        let mut options = self.kind.map(|(kind, _)| format!(", type: {kind}")).unwrap_or_default();
+        options.extend(self.locale.iter().map(|locale| format!(", locale: {}", quote(locale))));
+        options
+    }
+}
+
+/// The types that an example may have, the likeliest first.
+fn readings(example: &str, page: &Page<'_>, language: Option<&str>) -> Vec<Reading> {
+    let mut typed = None;
+    if let Ok(number) = example.parse::<serde_json::Number>() {
+        typed = Some((number.into(), ("number", Type::Number)));
+    } else if example.get(..10).is_some_and(|day| day.parse::<chrono::NaiveDate>().is_ok()) {
+        typed = Some((example.into(), ("date", Type::Date)));
+    } else if let Ok(flag) = example.parse::<bool>() {
+        typed = Some((flag.into(), ("boolean", Type::Boolean)));
+    } else if let Ok(url) = page.url.join(example)
+        && (example.starts_with("http") || example.starts_with('/'))
+    {
+        typed = Some((url.as_str().into(), ("url", Type::Url)));
+    }
+    let mut all = Vec::new();
+    if let Some((value, kind)) = typed {
+        // The page's language also reads the figures that are ambiguous without it.
+        let is_local = matches!(kind.1, Type::Number | Type::Date);
+        for locale in language.filter(|_| is_local).map(str::to_owned).into_iter().map(Some).chain([None]) {
+            all.push(Reading { value: Value::clone(&value), kind: Some(kind), locale });
+        }
+    }
+    all.push(Reading { value: collapse_whitespace(example).into(), kind: None, locale: None });
+    all
+}
+
+struct Example<'e> {
+    name: &'e str,
+    readings: Vec<Reading>,
+}
+
+/// A selector that gives an example.
+struct Found {
+    field: Field,
+    rank: Rank,
+    /// The items in which it has a value.
+    filled: usize,
+}
+
+/// The text of a rule file whose fields have the values of `examples` on `page`. Needs the same stack as [`crate::extract`].
+pub fn draft_from_examples(page: &Page<'_>, examples: &[(String, String)]) -> Result<String, String> {
+    let language = with_root(page, |document, root| {
+        let declared = document.as_html(&root)?.children().find_map(|it| attribute(it.value(), "lang"));
+        declared.filter(|language| Locale::parse(language).is_ok()).map(str::to_owned)
+    });
+    let language =
+        language.ok_or("the page is neither HTML nor JSON; write `xpath` rules (see docs/extraction.md)")?;
+    let mut wanted = Vec::new();
+    for (name, text) in examples {
+        wanted.push(Example { name, readings: readings(text.trim(), page, language.as_deref()) });
+    }
+    let single: Vec<_> = wanted.iter().map(|example| find(page, None, 0, example)).collect();
+    let mut rule = Rule { name: "item".into(), comment: "From your examples.".into(), ..Rule::default() };
+    // A heading, a label or structured data is about the page itself.
+    let is_of_page = |found: &Found| {
+        found.field.selector.contains("json-ld") && found.rank == Rank::Data
+            || found.field.selector.contains("h1")
+            || found.rank == Rank::Label
+    };
+    match list(page, &wanted).filter(|_| !single.iter().flatten().any(is_of_page)) {
+        Some((each, found)) => {
+            rule.each = Some(each);
+            rule.follow =
+                with_root(page, |document, root| document.as_html(&root).and_then(|_| next::link(document)))
+                    .flatten();
+            rule.fields = found.into_iter().map(|it| it.field).collect();
+        }
+        None => {
+            for (found, (_, text)) in single.into_iter().zip(examples) {
+                let found = found.ok_or_else(|| {
+                    format!(
+                        "`{text}` is not on the page as the value of an element; copy it as the page shows it, write a number \
+                         or date as in JSON, or pass --render always if a script adds it"
+                    )
+                })?;
+                rule.fields.push(found.field);
+            }
+        }
+    }
+    let text = outline::write([&rule]);
+    RuleSet::parse(&text).map_err(|error| format!("the examples give no valid rule: {error}"))?;
+    Ok(text)
+}
+
+/// The repeated block of which one has all the examples, and most have such values.
+fn list(page: &Page<'_>, examples: &[Example<'_>]) -> Option<(String, Vec<Found>)> {
+    let readings = &examples.first()?.readings;
+    let lists = with_root(page, |document, root| {
+        readings
+            .iter()
+            .flat_map(|it| candidates::propose_each(document, &root, &it.wanted()))
+            .collect::<Vec<_>>()
+    });
+    for each in lists?.into_iter().take(MAX_LISTS) {
+        let Some(trial) = Trial::new("", Some(&each), &["template: x".to_owned()]) else { continue };
+        let blocks = with_root(page, |document, root| {
+            let scopes = trial.scopes(document, root);
+            let has = |scope, example: &Example<'_>| {
+                example
+                    .readings
+                    .iter()
+                    .any(|it| !candidates::propose(document, scope, &it.wanted()).is_empty())
+            };
+            (scopes.len(), scopes.iter().position(|scope| examples.iter().all(|example| has(scope, example))))
+        });
+        let Some((count @ MIN_BLOCKS.., Some(block))) = blocks else { continue };
+        let found: Option<Vec<_>> =
+            examples.iter().map(|example| find(page, Some(&each), block, example)).collect();
+        if let Some(found) = found
+            && found.iter().all(|it| it.filled > 1)
+            && found.iter().any(|it| 10 * it.filled >= 8 * count)
+        {
+            return Some((each, found));
+        }
+    }
+    None
+}
+
+/// The best selector that gives the example in the item at `block`.
+fn find(page: &Page<'_>, each: Option<&str>, block: usize, example: &Example<'_>) -> Option<Found> {
+    let scoped = Trial::new("", each, &["template: x".to_owned()])?;
+    for reading in &example.readings {
+        let mut candidates = with_root(page, |document, root| {
+            let scopes = scoped.scopes(document, root);
+            scopes.get(block).map(|scope| candidates::propose(document, scope, &reading.wanted()))
+        })??;
+        candidates.truncate(MAX_CANDIDATES);
+        let mut fields = Vec::new();
+        for candidate in &candidates {
+            let is_json = candidate.selector.contains("json: ");
+            let options = Reading {
+                locale: reading.locale.clone().filter(|_| !is_json),
+                value: Value::Null,
+                ..*reading
+            }
+            .options();
+            fields.push(format!("{}{options}", candidate.selector));
+        }
+        let Some(trial) = Trial::new("", each, &fields) else { continue };
+        let rows = trial.rows(page);
+        let is_former = trial.selects_former(page, &candidates);
+        let filled = |at: usize| rows.iter().filter(|row| !is_missing(&row[at])).count();
+        let fitting = (0..fields.len())
+            .filter(|at| rows.get(block).is_some_and(|row| is_same(&row[*at], &reading.value)));
+        let order =
+            |at: &usize| (is_former[*at] != names_former(example.name), std::cmp::Reverse(filled(*at)), *at);
+        if let Some(best) = fitting.min_by_key(order) {
+            let selector = fields.swap_remove(best);
+            let field = Field {
+                name: example.name.to_owned(),
+                selector,
+                sample: reading.value.to_string(),
+                ..Field::default()
+            };
+            return Some(Found { field, rank: candidates[best].rank, filled: filled(best) });
+        }
+    }
+    None
+}

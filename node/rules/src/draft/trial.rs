@@ -1,0 +1,85 @@
+//! Tries selectors on a page with the real engine.
+
+use serde_json::{Value, json};
+
+use super::candidates::{Candidate, is_former};
+use super::css;
+use crate::document::{Document, Node, Storage};
+use crate::json::Projection;
+use crate::select::{Flow, Selector};
+use crate::{Page, RuleSet, extract};
+
+/// Selectors that are tried for one field.
+pub(super) const MAX_CANDIDATES: usize = 200;
+
+/// A rule whose fields are alternatives.
+pub(super) struct Trial(RuleSet);
+
+impl Trial {
+    /// `settings` are further keys of the rule, each followed by a comma. `each` and `fields` are keys of mappings.
+    pub(super) fn new(settings: &str, each: Option<&str>, fields: &[String]) -> Option<Self> {
+        let mut text = format!("rules: [{{name: trial, {settings}");
+        text.extend(each.map(|each| format!("each: {{{each}}}, ")));
+        text += "fields: {";
+        for (number, field) in fields.iter().enumerate() {
+            text += &format!("f{number}: {{{field}}}, ");
+        }
+        RuleSet::parse(&(text + "}}]")).ok().map(Self)
+    }
+
+    /// For each item, the value of each field.
+    pub(super) fn rows(&self, page: &Page<'_>) -> Vec<Vec<Value>> {
+        let mut rows = Vec::new();
+        for item in extract(page, Some(&self.0), None).items {
+            let crate::Data::Object(members) = item.data else { continue };
+            rows.push(members.iter().map(|(_, value)| json!(value)).collect());
+        }
+        rows
+    }
+
+    /// The matches of `each`, or the page.
+    pub(super) fn scopes<'a>(&self, document: &'a Document<'a>, root: Node<'a>) -> Vec<Node<'a>> {
+        let mut scopes = Vec::new();
+        let Some(source) = self.0.rules.first().and_then(|rule| rule.each.first()) else { return vec![root] };
+        // A search that fails has given the matches so far.
+        let _ = Selector::select(&*source.selector, document, &root, &mut |node| {
+            scopes.extend((!node.is_empty()).then_some(node));
+            Ok(Flow::Continue)
+        });
+        scopes
+    }
+
+    /// For each candidate, whether it selects a struck-out value anywhere on the page.
+    pub(super) fn selects_former(&self, page: &Page<'_>, candidates: &[Candidate]) -> Vec<bool> {
+        let found = with_root(page, |document, root| {
+            let scopes: Vec<_> =
+                self.scopes(document, root).iter().filter_map(|it| document.as_html(it)).collect();
+            let selects = |candidate: &Candidate| {
+                let firsts = scopes.iter().filter_map(|scope| {
+                    css::select(document, *scope, candidate.css.as_ref()?).first().copied()
+                });
+                let mut parts = firsts.flat_map(|element| element.descendants().take(8));
+                parts.any(|part| part.value().is_element() && is_former(part))
+            };
+            candidates.iter().map(selects).collect()
+        });
+        found.unwrap_or_else(|| vec![false; candidates.len()])
+    }
+}
+
+/// `None` if the page cannot be parsed.
+pub(super) fn with_root<T>(
+    page: &Page<'_>,
+    visit: impl for<'a> FnOnce(&'a Document<'a>, Node<'a>) -> T,
+) -> Option<T> {
+    let storage = Storage::default();
+    let document = Document::new(*page, &storage);
+    let mut everything = Projection::default();
+    everything.keep_all();
+    let root = document.root(&everything).ok()?;
+    Some(visit(&document, root))
+}
+
+pub(super) fn is_missing(value: &Value) -> bool {
+    value.is_null() || value == "" || value.as_array().is_some_and(Vec::is_empty)
+}
