@@ -180,15 +180,18 @@
     while (now() < end && (awaited + sent.size > 0 || now() - changedAt < SCREEN_QUIET_MS)) await twoFrames();
   }
 
+  // biome-ignore lint/performance/useDomNodeTextContent: scripts and hidden text must not count.
+  const shownText = () => document.body?.innerText ?? "";
+
   // Whether the page says that its content is still to come.
   function isLoading() {
-    const text = document.body?.innerText ?? "";
+    const text = shownText();
     return text.length < BARE_CHARS && (LOADING.test(text) || agent.isShown("[aria-busy=true], [role=progressbar]"));
   }
 
   // The frame of another site that stands in for the page's content.
   function contentFrame() {
-    if ((document.body?.innerText.length ?? 0) >= BARE_CHARS) return;
+    if (shownText().length >= BARE_CHARS) return;
     for (const frame of shownMatches("iframe[src]")) {
       const isLarge = 2 * frame.clientWidth * frame.clientHeight > innerWidth * innerHeight;
       const isForeign = frame.src.startsWith("http") && !frame.src.startsWith(`${location.origin}/`);

@@ -185,6 +185,9 @@ pub(crate) fn read_csv(
     if first.starts_with('<') && text.contains("</") {
         return Err("the body is markup, not CSV".into());
     }
+    if text.contains('\0') {
+        return Err("the body is not text; for a ZIP archive, add `unzip`".into());
+    }
     // Excel's way to name the separator.
     let stated = first.trim_end_matches('\r').strip_prefix("sep=").filter(|rest| rest.len() == 1);
     let unquoted: String = first.split('"').step_by(2).collect();
@@ -209,6 +212,14 @@ pub(crate) fn read_csv(
             names = Some(record.iter().map(|name| name.trim().to_owned()).collect());
             continue;
         };
+        // The reader would take all further rows for one cell.
+        let is_at_end = record.iter().next_back().is_some_and(|last| last.len() > 1 && text.ends_with(last));
+        if record.iter().any(|cell| cell.trim_end().contains('\n'))
+            && (record.len() != names.len() || is_at_end)
+        {
+            let line = record.position().map_or(0, csv::Position::line);
+            return Err(format!("cannot read the CSV: a quotation mark in line {line} is not closed"));
+        }
         let mut row = Map::new();
         for (position, cell) in record.iter().enumerate() {
             // A column whose name is missing or taken gets its number.

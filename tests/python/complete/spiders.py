@@ -67,9 +67,10 @@ def test_a_body_is_read_whatever_its_type(keys, body):
     assert crawl(site.url(), "--rules", rules(rule)).data("row") == [{"id": 1}, {"id": 2}]
 
 
-def test_a_body_in_another_format_gets_a_note():
-    site = Server({"/": html("Sign in")})
-    crawl(site.url(), "--rules", rules(ROWS | {"read": "csv"})).record(site.url()).has_note("not CSV")
+@pytest.mark.parametrize(("body", "note"), [("<p>Sign in</p>", "not CSV"), ('id,name\n1,"a\n2,b\n', "not closed")])
+def test_a_broken_table_gets_a_note(body, note):
+    site = Server({"/": Response(body)})
+    crawl(site.url(), "--rules", rules(ROWS | {"read": "csv"})).record(site.url()).has_note(note)
 
 
 def test_an_item_outlives_its_failed_request_and_a_retry_completes_it():
@@ -119,7 +120,7 @@ def old_product(n):
 
 
 def new_product(n, sale):
-    price = f"<del>${n + 10}.50</del> <ins>$5.00</ins>" if n in sale else f"<span>${n + 10}.50</span>"
+    price = sale.format(f"${n + 10}.50")
     related = "".join(f"<li><b>{name}</b><span>$1.00</span>" for name in NAMES)
     facts = f"<dl><dt>Wood<dd>Solid<dt>Article<dd>A{n}</dl><i>In stock</i>"
     return html(f"<nav><ul>{related}</ul></nav><main><h2 class=headline>{NAMES[n]}</h2><div class=amount>{price}</div>{facts}</main>")
@@ -137,7 +138,7 @@ SHOP = """rules:
 """
 
 
-@pytest.mark.parametrize(("sale", "has_price"), [((), True), (range(6), False)])
+@pytest.mark.parametrize(("sale", "has_price"), [("<span>{}</span>", True), ("<del>{}</del> <ins>$1.00</ins>", False), ("<p>Was {}</p><p>Now $9.00</p>", False)])
 def test_repair_restores_what_it_can_prove(sale, has_price):
     site = Server({f"/{n}": old_product(n) for n in range(6)})
     urls = [site.url(f"/{n}") for n in range(6)]

@@ -56,7 +56,11 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (
         &["rules", "rules-text", "arg"],
         Warns(|it| {
-            it.extract.rules.as_ref().map_or(String::new(), |text| format!("version {}", version_id(text)))
+            let Some(text) = &it.extract.rules else { return String::new() };
+            let args = dolomedes_items::args_of(text);
+            let names =
+                args.iter().map(|arg| format!(" with --arg {}", arg.split('=').next().unwrap_or_default()));
+            format!("version {}{}", version_id(text), names.collect::<String>())
         }),
     ),
     (&["only-changes"], Warns(|it| switch(it.run.only_changes))),

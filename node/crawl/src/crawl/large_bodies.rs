@@ -65,7 +65,7 @@ impl LargeBodies {
         let mut body = draft.streamed.take();
         // A screenshot is no copy of the body.
         let is_download = draft.optional.file.is_some();
-        if response.wire.is_none() && !is_download || extras.file.is_some() && !is_download {
+        if !is_download && (response.wire.is_none() || extras.file.is_some()) {
             return Ok(());
         }
         if body.is_none() && response.body.len() > MAX_INLINE_BYTES {

@@ -494,8 +494,7 @@ impl Stages {
         let mut extras = Box::<Extras>::default();
         extras.file = self.downloads.settle(plan, response.as_ref(), file, &mut links, &mut draft);
         // A page that has given items before keeps those.
-        if let Some(cause) =
-            draft.page.error.as_ref().filter(|_| reading.found.is_none() && draft.items.is_empty())
+        if let Some(cause) = draft.page.error.as_ref().filter(|_| draft.items.is_empty())
             && let Some(rules) = self.extractor.current()
             && rules.rules.keeps_failed(&plan.work.url, plan.request())
             && !plan.is_last()

@@ -170,12 +170,14 @@ impl Sites {
 
     /// Keeps reading them in a cluster, where seeds arrive while a job runs.
     pub(crate) async fn follow(&self, frontier: &Frontier, job: &str) -> Infallible {
-        while matches!(frontier, Frontier::Cluster(_)) {
+        if !matches!(frontier, Frontier::Cluster(_)) {
+            return std::future::pending().await;
+        }
+        loop {
             tokio::time::sleep(POLL).await;
             // It fails only if the frontier is closed, which ends the run.
             let _ = self.load(frontier, job).await;
         }
-        std::future::pending().await
     }
 
     fn add(&self, mut sites: Vec<u64>) {

@@ -74,7 +74,12 @@ impl Scope {
 
     fn start(&self, yaml: &Yaml) -> Result<Start> {
         if yaml.json().is_string() {
-            return Ok(Start { url: self.url(yaml)?, plan: Plan::default(), variables: Vec::new() });
+            return Ok(Start {
+                url: self.url(yaml)?,
+                plan: Plan::default(),
+                has_rows: false,
+                variables: Vec::new(),
+            });
         }
         forbid(yaml, &["carry"], "is not needed here; the values of `for` are carried")?;
         yaml.check_keys(&[&["url", "for"], PLAN_KEYS].concat())?;
@@ -106,7 +111,9 @@ impl Scope {
             scope.url(yaml.get("url").ok_or_else(|| yaml.error("the request has no `url`; add one"))?)?;
         let plan = Plan { carry: names.clone(), ..scope.plan(yaml, true)? };
         self.findings.borrow_mut().carried.extend(names);
-        Ok(Start { url, plan, variables })
+        let has_rows =
+            ranges.into_iter().flat_map(Yaml::entries).any(|(_, values)| values.get("csv").is_some());
+        Ok(Start { url, plan, has_rows, variables })
     }
 
     fn evaluate(&self, values: &Values) -> std::result::Result<Vec<Value>, String> {

@@ -20,7 +20,8 @@ const MAX_LABEL: usize = 40;
 const MAX_NEEDLE: usize = 60;
 const VALUE_ATTRIBUTES: [&str; 6] = ["content", "title", "alt", "datetime", "value", "aria-label"];
 /// In the classes of a price that no longer holds.
-const FORMER: &str = "old was regular compare original strike strikethrough crossed previous before msrp rrp";
+const FORMER: &str =
+    "old was regular compare original strike strikethrough crossed previous before msrp rrp uvp statt";
 
 /// How likely a selector is to hold on other pages and after small changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -152,11 +153,68 @@ pub(super) fn is_former(element: Element<'_>) -> bool {
     std::iter::once(element).chain(element.ancestors().take(2)).any(|it| {
         let value = |key| attribute(it.value(), key).unwrap_or_default();
         matches!(tag(it.value()), "del" | "s" | "strike")
+            || it.value().as_element().is_some_and(|own| own.attrs().any(|(key, _)| key.contains("strike")))
             || value("style").contains("line-through")
             || value("class")
                 .split_ascii_whitespace()
                 .any(|class| class == "line-through" || names_former(class))
     })
+}
+
+/// Whether a price stands next to another of like size. After a change, either may be the current one.
+pub(super) fn has_rival_price<'a>(document: &Document<'a>, scope: &Node<'a>, wanted: &Wanted<'_>) -> bool {
+    const CURRENCIES: [&str; 14] =
+        ["$", "€", "£", "¥", "₹", "₽", "₩", "円", "元", "EUR", "USD", "CHF", "kr", "zł"];
+    let Some(own) = wanted.value.as_f64() else { return false };
+    let is_rival = |number: f64| number != own && (0.2..5.0).contains(&(number / own));
+    if let Node::Json(json) = scope {
+        return has_rival_member(json, false, own, &is_rival);
+    }
+    let Some(root) = document.as_html(scope) else { return false };
+    let conversion = Conversion { kind: Some(Type::Number), locale: wanted.locale, format: None, year: None };
+    let holds_rival = |element: Element<'a>| {
+        let text = text_of(element);
+        let start = CURRENCIES.iter().filter_map(|sign| text.find(sign)).min();
+        // A label may have figures too, as in "Lowest in 30 days: $9".
+        let numbers = start.into_iter().flat_map(|at| [&text[..], &text[at..]]);
+        let mut numbers = numbers.filter_map(|text| conversion.apply(text.into(), document).ok()?.as_f64());
+        numbers.any(is_rival) && !element.descendants().any(|it| it.value().is_element() && is_former(it))
+    };
+    for place in places(document, root, wanted)
+        .into_iter()
+        .filter(|it| it.attribute.is_none() && !is_aside(it.element))
+    {
+        for element in std::iter::once(place.element)
+            .chain(place.element.ancestors())
+            .take(3)
+            .take_while(|it| *it != root)
+        {
+            let neighbours = element.prev_siblings().take(4).chain(element.next_siblings().take(4));
+            let small = neighbours.filter(|it| it.descendants().nth(20).is_none());
+            if small.flat_map(|it| it.descendants()).any(|it| it.value().is_element() && holds_rival(it)) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+fn has_rival_member(json: &Value, is_about_price: bool, own: f64, is_rival: &impl Fn(f64) -> bool) -> bool {
+    let Value::Object(members) = json else {
+        return json
+            .as_array()
+            .is_some_and(|all| all.iter().any(|it| has_rival_member(it, is_about_price, own, is_rival)));
+    };
+    let names_price = |key: &str| mentions(&name(key), "price prices pricing amount cost");
+    let mut prices = Vec::new();
+    for (key, value) in members {
+        if has_rival_member(value, names_price(key), own, is_rival) {
+            return true;
+        }
+        let number = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+        prices.extend(number.filter(|_| is_about_price || names_price(key)));
+    }
+    prices.contains(&own) && prices.into_iter().any(is_rival)
 }
 
 pub(super) fn names_former(text: &str) -> bool {
@@ -215,6 +273,7 @@ fn for_place<'a>(place: Place<'a>, scope: Element<'a>, wanted: &Wanted<'_>, all:
         _ => 0,
     };
     let within = place.element.ancestors().take_while(|it| *it != scope && place.element != scope);
+    let within = within.take_while(|it| is_long || !matches!(tag(it.value()), "main" | "article" | "body"));
     for element in std::iter::once(place.element).chain(within.take(enclosing)) {
         let mut options = place.attribute.map(|key| format!(", attr: {}", quote(key))).unwrap_or_default();
         let text = place
@@ -226,7 +285,9 @@ fn for_place<'a>(place: Place<'a>, scope: Element<'a>, wanted: &Wanted<'_>, all:
         let has_regex = regex.is_some();
         let is_hidden = is_aside(element) && scope.parent().is_none();
         for (rank, css) in css_selectors(element, scope) {
-            let rank = if is_hidden { rank.max(Rank::Hidden) } else { rank };
+            // An enclosing element may have other figures on other pages.
+            let is_loose = element != place.element && !is_long;
+            let rank = if is_hidden || is_loose { rank.max(Rank::Hidden) } else { rank };
             all.push(Candidate {
                 has_regex,
                 rank,
@@ -349,7 +410,9 @@ pub(super) fn json_paths(document: &Document<'_>, json: &Value, wanted: &Wanted<
                 open.extend(values.iter().enumerate().map(|(at, it)| (format!("{path}[{at}]"), it)))
             }
             Value::String(text) if wanted.is_in(text, document) => found.push(path),
-            _ if is_same(value, wanted.value) || value.is_number() && wanted.text() == value.to_string() => {
+            _ if is_same(value, wanted.value)
+                || wanted.text().parse::<Value>().is_ok_and(|it| it.is_number() && it == *value) =>
+            {
                 found.push(path)
             }
             _ => {}
@@ -371,7 +434,7 @@ pub(super) fn propose_each<'a>(
                 .rmatch_indices('[')
                 .filter(|(at, _)| path[at + 1..].starts_with(|it: char| it.is_ascii_digit()))
             {
-                all.push(format!("json: {}", quote(&format!("{}[*]", &path[..at]))));
+                all.push(format!("json: {}", quote(&format!("{}[*]", with_wildcards(&path[..at])))));
             }
         }
     }
@@ -391,17 +454,35 @@ pub(super) fn propose_each<'a>(
             let mut selectors = css_selectors(block, root);
             selectors.retain(|(_, css)| !css.contains(":nth"));
             selectors.sort_by_key(|(rank, css)| (*rank, css.len()));
-            // The best that selects the block and most of its siblings.
-            let fits = |css: &String| {
-                let matches = css::select(document, root, css);
-                matches.contains(&block)
-                    && 2 * siblings().filter(|it| matches.contains(it)).count() > siblings().count()
-            };
-            let fitting = selectors.into_iter().map(|(_, css)| css).filter(fits);
-            all.extend(fitting.take(3).map(|css| format!("css: {}", quote(&css))));
+            let mut fitting = Vec::new();
+            for (_, css) in selectors {
+                let matches = css::select(document, root, &css);
+                let missed = siblings().filter(|it| !matches.contains(it)).count();
+                if matches.contains(&block) && 2 * missed < siblings().count() {
+                    fitting.push((missed, css));
+                }
+            }
+            // Those that select all siblings come first.
+            fitting.sort_by_key(|(missed, _)| *missed);
+            let partial = fitting.iter().find(|(missed, _)| *missed > 0);
+            all.extend(fitting.iter().take(3).chain(partial).map(|(_, css)| format!("css: {}", quote(css))));
         }
     }
     let mut seen = std::collections::HashSet::new();
     all.retain(|it| seen.insert(it.clone()));
     all
+}
+
+/// A path with `[*]` for each index.
+fn with_wildcards(path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in path.split('[') {
+        let rest = part.trim_start_matches(|it: char| it.is_ascii_digit());
+        parts.push(if rest.len() < part.len() && rest.starts_with(']') {
+            format!("*{rest}")
+        } else {
+            part.to_owned()
+        });
+    }
+    parts.join("[")
 }

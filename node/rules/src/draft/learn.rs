@@ -93,7 +93,7 @@ pub fn draft_from_examples(page: &Page<'_>, examples: &[(String, String)]) -> Re
     let is_of_page = |found: &Found| {
         found.field.selector.contains("json-ld") && found.rank == Rank::Data
             || found.field.selector.contains("h1")
-            || found.rank == Rank::Label
+            || found.rank == Rank::Label && !found.field.selector.contains("//td[")
     };
     match list(page, &wanted).filter(|_| !single.iter().flatten().any(is_of_page)) {
         Some((each, found)) => {

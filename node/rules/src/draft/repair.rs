@@ -12,6 +12,7 @@ use super::candidates::{self, Candidate, Wanted, is_same, names_former};
 use super::rewrite::{self, flow};
 use super::trial::{MAX_CANDIDATES, Trial, is_missing, with_root};
 use crate::compile::SOURCE_KEYS;
+use crate::convert::Type;
 use crate::rule::{Field, Rule};
 use crate::yaml::Yaml;
 use crate::{Page, RuleSet};
@@ -20,6 +21,8 @@ use crate::{Page, RuleSet};
 const MIN_PAGES: usize = 2;
 const EXAMPLES_PER_PAGE: usize = 2;
 const LEARNING_PAGES: usize = 3;
+/// Items of one page whose prices are examined.
+const MAX_COMPARED: usize = 50;
 /// In percent of the old values. Prices change, and entries leave a list.
 const MIN_AGREEMENT: usize = 80;
 
@@ -115,6 +118,10 @@ struct Score {
 }
 
 impl Score {
+    fn is_filled(self) -> bool {
+        100 * (self.same + self.other) >= MIN_AGREEMENT * self.old
+    }
+
     fn agrees(self) -> bool {
         self.old > 0 && 100 * self.same >= MIN_AGREEMENT * self.old
     }
@@ -146,7 +153,7 @@ impl<'l> Learner<'l> {
                 Some(Ok(None)) | None => {}
                 Some(Ok(Some(each))) => {
                     self.each = Some(each.clone());
-                    outcomes.push((None, Ok((each, "it has one block for each old item".into()))));
+                    outcomes.push((None, Ok((each, "its blocks hold the old items".into()))));
                 }
                 Some(Err(reason)) => return vec![(None, Err(reason))],
             }
@@ -202,14 +209,44 @@ impl<'l> Learner<'l> {
         scores
     }
 
-    /// Whether the field still gives values, and many of them are the old ones or numbers.
-    fn works(&self, field: &Field) -> bool {
-        let Some(keys) = self.field_yaml(field).map(keys_of) else { return true };
-        // One that uses other fields cannot be tried alone.
-        let Some(pages) = self.columns(self.each.as_deref(), &[keys]) else { return true };
+    /// `None` for a field that uses others, and cannot be tried alone.
+    fn present_score(&self, field: &Field) -> Option<Score> {
+        let pages = self.columns(self.each.as_deref(), &[keys_of(self.field_yaml(field)?)])?;
         let [a, b] = self.scores(field, &pages, 0);
-        let (old, same, other) = (a.old + b.old, a.same + b.same, a.other + b.other);
-        100 * (same + other) >= MIN_AGREEMENT * old && 2 * same >= old
+        Some(Score { old: a.old + b.old, same: a.same + b.same, other: a.other + b.other })
+    }
+
+    /// Whether the field still gives values, and half of them are the old ones.
+    fn works(&self, field: &Field) -> bool {
+        self.present_score(field).is_none_or(|score| score.is_filled() && 2 * score.same >= score.old)
+    }
+
+    fn has_rival_price(&self, field: &Field) -> bool {
+        let Some(scoped) = Trial::new(&self.settings, self.each.as_deref(), &["template: x".to_owned()])
+        else {
+            return false;
+        };
+        for sample in self
+            .samples
+            .iter()
+            .filter(|_| field.conversion.kind == Some(Type::Number) || field.conversion.kind.is_none())
+        {
+            let found = with_root(&sample.page, |document, root| {
+                let scopes = scoped.scopes(document, root);
+                let mut values =
+                    old_values(sample, field).take(MAX_COMPARED).map(|old| Self::wanted(field, old));
+                values.any(|wanted| {
+                    scopes
+                        .iter()
+                        .take(MAX_COMPARED)
+                        .any(|it| candidates::has_rival_price(document, it, &wanted))
+                })
+            });
+            if found == Some(true) {
+                return true;
+            }
+        }
+        false
     }
 
     fn wanted<'v>(field: &Field, value: &'v Value) -> Wanted<'v> {
@@ -267,6 +304,14 @@ impl<'l> Learner<'l> {
         if !field.fields.is_empty() {
             return Err("nested fields are not learnt; repair it by hand".into());
         }
+        if field.conversion.kind == Some(Type::Number)
+            && self.present_score(field).is_some_and(Score::is_filled)
+        {
+            return Err("it still gives numbers, but other ones; if these have changed on the site, it needs no repair".into());
+        }
+        if self.has_rival_price(field) {
+            return Err("its old values stand next to other prices, and either may be the current one; choose by hand".into());
+        }
         if self.samples.len() < MIN_PAGES {
             return Err("there is no second page to check a selector on".into());
         }
@@ -287,7 +332,7 @@ impl<'l> Learner<'l> {
                 *flag |= selects;
             }
         }
-        let may_change = each.is_some() || field.conversion.kind == Some(crate::convert::Type::Number);
+        let may_change = each.is_some() || field.conversion.kind == Some(Type::Number);
         let mut fitting = Vec::new();
         for at in (0..keys.len()).filter(|at| !is_former[*at]) {
             let [learnt, checked] = self.scores(field, &pages, at);
@@ -299,7 +344,8 @@ impl<'l> Learner<'l> {
         }
         fitting.sort_by_key(|(same, at, _)| (*same, *at));
         let Some(&(most, best, checked)) = fitting.first() else {
-            return Err("no selector gives its old values, other than struck-out ones".into());
+            let rest = if is_former.contains(&true) { ", other than struck-out ones" } else { "" };
+            return Err(format!("no selector gives its old values on all pages{rest}"));
         };
         let differs = |at: usize| pages.iter().any(|columns| columns[at] != columns[best]);
         if let Some((_, rival, _)) = fitting.iter().find(|(same, at, _)| *same == most && differs(*at)) {

@@ -48,7 +48,8 @@ pub struct Request {
     /// Set if the response is a file for an item.
     #[prost(message, optional, tag = "7")]
     pub download: Option<Download>,
-    /// The hash of the POST that redirected here. Sites keep its result in the session, under one URL for all.
+    /// The hash of the POST that redirected here. Sites keep its result in the session, under one URL for all. In `start`, that
+    /// of a file's row.
     #[prost(string, tag = "8")]
     pub after: String,
     /// The start of the redirects that led here, which is what a listing's next request is made from.
@@ -166,12 +167,11 @@ impl Request {
     }
 
     fn check_body(&self) -> Result<(), &'static str> {
-        match self.body.as_ref().map_or(0, String::len) {
-            ..=MAX_BODY => Ok(()),
-            _ if self.form_page.is_empty() => Err("the request's body is larger than 32 KiB"),
-            ..=MAX_FORM_BODY => Ok(()),
-            _ => Err("the form's data is larger than 1 MiB"),
+        let bytes = self.body.as_ref().map_or(0, String::len);
+        if self.form_page.is_empty() && bytes > MAX_BODY {
+            return Err("the request's body is larger than 32 KiB");
         }
+        if bytes > MAX_FORM_BODY { Err("the form's data is larger than 1 MiB") } else { Ok(()) }
     }
 
     /// The method's name.

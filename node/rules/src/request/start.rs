@@ -23,6 +23,8 @@ pub(crate) const ANY_DAY: Option<NaiveDate> = NaiveDate::from_ymd_opt(2027, 1, 1
 pub(crate) struct Start {
     pub url: UrlTemplate,
     pub plan: Plan,
+    /// Whether a variable comes from a CSV file.
+    pub has_rows: bool,
     pub variables: Vec<(Arc<str>, Values)>,
 }
 
@@ -54,7 +56,11 @@ impl Start {
                 own.push((name.clone(), Data::Value(values[rest % values.len()].clone())));
                 rest /= values.len();
             }
-            self.request(Variables { own: &globals, outer: None }.with(&own), work.borrow())
+            let planned = self.request(Variables { own: &globals, outer: None }.with(&own), work.borrow());
+            planned.map_err(|cause| match self.has_rows {
+                true => format!("for {}: {cause}", serde_json::json!(Data::Object(own.clone()))),
+                false => cause,
+            })
         }))
     }
 
@@ -66,7 +72,13 @@ impl Start {
         if !url.username().is_empty() || url.password().is_some() {
             return Err("a rule file is no place for a login; use `basic-auth` in the middleware".into());
         }
-        self.plan.build(url, None, &context)
+        let mut planned = self.plan.build(url, None, &context)?;
+        // Rows of a file may share a URL, and an edit must not find its request made already.
+        if self.has_rows && !planned.request.carried.is_empty() {
+            planned.request.after =
+                format!("{:032x}", xxhash_rust::xxh3::xxh3_128(planned.request.carried.as_bytes()));
+        }
+        Ok(planned)
     }
 }
 

@@ -74,7 +74,7 @@ fn a_site_under_two_names_gets_a_warning_and_can_be_folded() {
                 let twin = request.origin_of("www.a.test");
                 Reply::page("Home", articles(10).chain([format!("{twin}/only"), twin]))
             }
-            "/moved" => Reply::redirect(301, &request.origin_of("a.test")),
+            "/moved" => Reply::redirect(301, request.origin_of("a.test")),
             _ => leaf(request),
         });
     }

@@ -125,7 +125,11 @@ impl Extractor {
             truncated: false,
             fetched_at: fetched_at.to_owned(),
         };
+        let marks = with.marks;
         let mut output = Pending::start(input, Some(version), None, false, with).finish().await;
+        for held in output.held.iter_mut().filter(|_| marks) {
+            held.compare(None);
+        }
         output.settle_offline(&mut Default::default());
         output.lines
     }

@@ -154,7 +154,8 @@ impl Downloads {
             draft.shortfalls.add(Kind::Download, CAUSE);
             return None;
         };
-        let file = recent.map_or_else(|| file_of(plan, response, draft), Ok);
+        let link = item.next_file().and_then(|(link, _)| Url::parse(link).ok());
+        let file = recent.map_or_else(|| file_of(plan, link.as_ref(), response, draft), Ok);
         match &file {
             Ok(file) => {
                 if draft.streamed.is_none() {
@@ -182,11 +183,14 @@ impl Downloads {
     }
 }
 
-/// Whether the body is HTML although its name promises another kind of file.
+/// Whether the body is HTML, an error in JSON or empty, although its name promises another kind of file.
 fn is_page_instead(extension: Option<&str>, body: &[u8]) -> bool {
     const FILES: &str =
         "pdf doc docx xls xlsx ppt pptx odt ods csv json zip gz tar jpg jpeg png gif webp avif mp3 mp4 epub";
     let start = body.trim_ascii_start().get(..14).unwrap_or_default().to_ascii_lowercase();
+    if extension == Some("pdf") && matches!(body.trim_ascii_start().first(), None | Some(b'{')) {
+        return true;
+    }
     // Many servers label an HTML table as a spreadsheet.
     let is_table = extension == Some("xls");
     (start.starts_with(b"<!doctype html") || start.starts_with(b"<html"))
@@ -194,7 +198,13 @@ fn is_page_instead(extension: Option<&str>, body: &[u8]) -> bool {
         && FILES.split(' ').any(|it| Some(it) == extension)
 }
 
-fn file_of(plan: &Plan<'_>, response: Option<&Fetched>, draft: &mut Draft) -> Result<StoredFile, String> {
+/// `link` is the URL before its redirects.
+fn file_of(
+    plan: &Plan<'_>,
+    link: Option<&Url>,
+    response: Option<&Fetched>,
+    draft: &mut Draft,
+) -> Result<StoredFile, String> {
     // Whether that is a shortfall is decided as for a page.
     if let Some(error) = &draft.page.error {
         return Err(error.to_string());
@@ -205,6 +215,7 @@ fn file_of(plan: &Plan<'_>, response: Option<&Fetched>, draft: &mut Draft) -> Re
             let media_type = draft.page.content_type.as_deref();
             let disposition = response.headers.get(CONTENT_DISPOSITION).and_then(|it| it.to_str().ok());
             let named = StoredFile::extension_named(&plan.work.url, disposition);
+            let named = named.or_else(|| StoredFile::extension_named(link?, None));
             if !is_page_instead(named.as_deref(), &response.body) {
                 let extension = StoredFile::extension(media_type, named);
                 return Ok(match &draft.streamed {
@@ -215,7 +226,7 @@ fn file_of(plan: &Plan<'_>, response: Option<&Fetched>, draft: &mut Draft) -> Re
                     None => StoredFile::new(extension, response.body.clone()),
                 });
             }
-            "the server has sent an HTML page in its place, such as an error or a login"
+            "the server has sent an HTML page or an error in its place"
         }
         _ => "it redirects out of scope; allow the target with --assets-host",
     };

@@ -79,7 +79,8 @@ impl Style {
         };
         let is_indented = line.left() > above.left() + line.size && end.ends_with('.');
         let is_label = above.is_bold != line.is_bold && above.right() < line.right() - 4.0 * line.size;
-        distance <= self.leading * 1.15 && !is_indented && !is_label && !(line.is_code && end.ends_with(':'))
+        let starts_code = line.is_code && end.ends_with(':');
+        distance <= self.leading * 1.15 && !is_indented && !is_label && !starts_code
     }
 
     fn paragraph(&self, lines: &[Line], markdown: bool) -> String {
