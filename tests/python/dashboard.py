@@ -127,7 +127,7 @@ def steer_through_failover(browser: Browser, title: str) -> None:
 
 
 def watch_outage(browser: Browser) -> None:
-    browser.click("nav a")
+    browser.click("a[href='#/cluster']")
     print("kill a second node", flush=True)
     browser.expect(".alerts", "No quorum")
     browser.expect(card("Raft groups"), "no quorum")

@@ -1,4 +1,4 @@
-//! Runs the `wait`, `scroll` and `click` steps of a page.
+//! Runs the steps of a page.
 
 use std::time::Duration;
 
@@ -46,6 +46,12 @@ impl Driver<'_> {
         self.insist::<IgnoredAny>("startStep", json!([matches!(step, Step::Click { max: 1, .. })])).await?;
         let problem = match step {
             Step::Wait { css, timeout } => self.wait(css, *timeout, done).await?,
+            Step::Sleep(time) => {
+                sleep(*time).await;
+                count(done);
+                self.settle(QUIET).await?;
+                None
+            }
             Step::Scroll { max } | Step::Click { max, .. } => self.repeat(step, *max, done).await?,
         };
         let left =

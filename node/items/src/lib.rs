@@ -8,6 +8,7 @@
 mod changes;
 pub mod documents;
 mod gone;
+pub mod handlers;
 mod health;
 mod held;
 mod pool;
@@ -21,8 +22,8 @@ use dolomedes_netproto::fetch::link_header;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
 use dolomedes_rules::{
-    Content, ContentFormat, Extraction, FieldError, FileKind, Item, ListingPage, Metadata, NaiveDate, Page,
-    Planned, Problem, Profile, Request, RuleSet, bound::Bound,
+    Answer, Content, ContentFormat, Extraction, FieldError, FileKind, Item, ListingPage, Metadata, NaiveDate,
+    Page, Planned, Problem, Profile, Request, RuleSet, bound::Bound,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -190,6 +191,8 @@ pub struct Comparison {
     pub today: Option<NaiveDate>,
     /// Why the request has given no page.
     pub failure: Option<String>,
+    /// What the functions of rules have found. [`Pending::start`] sets it.
+    pub answers: Vec<Answer>,
 }
 
 /// What was extracted from a document.
@@ -213,6 +216,8 @@ pub struct Output {
     pub digests: Digests,
     /// Whether the extraction ended in an internal error, so that the other fields say nothing about the page.
     pub failed: bool,
+    /// Set if a rule's function has given no answer. The page then has no results at all.
+    pub call_failure: Option<handlers::CallFailure>,
     /// If it was asked for.
     pub metadata: Option<Metadata>,
     /// The notes of `rest` that the extraction itself has caused, each with its kind.
@@ -229,6 +234,8 @@ pub struct Output {
     pub listings: Vec<ListingPage>,
     /// See [`rules::Results::filled`].
     pub filled: Vec<Vec<u32>>,
+    /// See [`rules::Results::field_names`].
+    pub field_names: Vec<Vec<String>>,
     /// See [`rules::Results::left_out`].
     pub left_out: Vec<u32>,
     /// See [`rules::Results::warnings`].
@@ -271,15 +278,42 @@ impl Output {
 pub struct Pending(oneshot::Receiver<Output>);
 
 impl Pending {
-    /// Queues a document on the CPU pool. The caller bounds how many it has pending.
+    /// Queues a document for the functions of its rules, and then on the CPU pool. The caller bounds how many it has pending.
     pub fn start(
         input: Input,
         version: Option<Arc<RuleVersion>>,
         content: Option<Content>,
         metadata: bool,
-        with: Comparison,
+        mut with: Comparison,
     ) -> Self {
-        Self(pool::submit(move || extract(&input, version.as_deref(), content, metadata, &with)))
+        let has_calls =
+            |it: &&Arc<RuleVersion>| !it.rules.calls_for(&input.page(), &input.request).is_empty();
+        let Some(version) = version.as_ref().filter(|_| with.failure.is_none()).filter(has_calls).cloned()
+        else {
+            return Self(pool::submit(move || extract(&input, version.as_deref(), content, metadata, &with)));
+        };
+        let (mut result, receiver) = oneshot::channel();
+        let is_running = handlers::spawn(async move {
+            let answers = tokio::select! {
+                biased;
+                () = result.closed() => return,
+                answers = handlers::answers(&version.rules, &input) => answers,
+            };
+            let output = match answers {
+                Ok(answers) => {
+                    with.answers = answers;
+                    let work = move || extract(&input, Some(&version), content, metadata, &with);
+                    Self(pool::submit(work)).finish().await
+                }
+                Err(failure) => unanswered(failure),
+            };
+            let _ = result.send(output);
+        });
+        if is_running {
+            return Self(receiver);
+        }
+        let cause = "the rules call a function; pass --handler".to_owned();
+        Self(pool::submit(|| unanswered(handlers::CallFailure { is_lost: false, cause, traceback: None })))
     }
 
     /// Waits for the result.
@@ -291,6 +325,14 @@ impl Pending {
     pub fn wait(self) -> Output {
         self.0.blocking_recv().unwrap_or_else(|_| failed())
     }
+}
+
+fn unanswered(failure: handlers::CallFailure) -> Output {
+    let mut output = Output { failed: true, ..Output::default() };
+    output.rest.notes.push(failure.cause.clone());
+    output.rest.notes.extend(failure.traceback.clone());
+    output.call_failure = Some(failure);
+    output
 }
 
 fn failed() -> Output {
@@ -369,6 +411,7 @@ pub fn extract(
         mut problems,
         listings,
         filled,
+        field_names,
         left_out,
         warnings,
         depends_on_headers,
@@ -380,6 +423,7 @@ pub fn extract(
             request: &input.request,
             today: with.today.or_else(|| input.fetched_at.get(..10)?.parse().ok()),
             failure: with.failure.as_deref(),
+            answers: &with.answers,
         },
         version.map(|version| &version.rules),
         content,
@@ -513,6 +557,7 @@ pub fn extract(
         data_hash,
         digests,
         failed: false,
+        call_failure: None,
         metadata,
         problems,
         field_error,
@@ -521,6 +566,7 @@ pub fn extract(
         lacks_key,
         listings,
         filled,
+        field_names,
         left_out,
         warnings,
         depends_on_headers,

@@ -274,6 +274,10 @@ options! {
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Rendering")]
     #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
     render_timeout: Option<u64> [since 3],
+    /// Run this step on every rendered page, such as '{click: .more}' or '{sleep: 2s}' (repeatable)
+    #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Rendering")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    render_step: Vec<serde_json::Value> [since 4],
     /// Also fetch the images and fonts of rendered pages
     #[arg(long, help_heading = "Rendering")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -414,6 +418,26 @@ options! {
     #[arg(long, help_heading = "Scope")]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     fold_twins: bool [since 4],
+    /// Fetch only the first link to each path, whatever its query
+    #[arg(long, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    ignore_query: bool [since 4],
+    /// Also fetch the pages of other sites that are linked, but none of their links
+    #[arg(long, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    external_links: bool [since 4],
+    /// Follow a seed that redirects to another site, and crawl that
+    #[arg(long, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    follow_moved_seeds: bool [since 4],
+    /// Read /sitemap.xml if robots.txt lists no sitemap
+    #[arg(long, help_heading = "Scope")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    try_sitemap: bool [since 4],
+    /// Follow only links to this path and those below it, on every host in scope
+    #[arg(long, value_name = "TEXT", help_heading = "Scope")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    below_path: Option<String> [since 4],
     /// Detect crawler traps, such as endless calendars, and stop following them [default: on]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = "Scope")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -68,6 +68,12 @@ impl Page<'_> {
         Document::new(*self, &Storage::default()).decoded().text.to_string()
     }
 
+    /// The same, unless it is a binary file.
+    #[doc(hidden)]
+    pub fn decoded_text(&self) -> Option<String> {
+        (self.format() != Format::Binary || self.is_script()).then(|| self.text())
+    }
+
     pub(super) fn is_script(&self) -> bool {
         self.essence().ends_with("script") && self.essence() != "application/postscript"
     }
@@ -183,6 +189,11 @@ pub(super) struct Document<'a> {
 }
 
 impl<'a> Document<'a> {
+    /// Whether decoding its text replaces any bytes.
+    pub(super) fn has_invalid_bytes(&self) -> bool {
+        self.decoded().replaced
+    }
+
     pub(super) fn new(page: Page<'a>, storage: &'a Storage) -> Self {
         Self {
             page,

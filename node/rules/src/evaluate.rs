@@ -5,7 +5,7 @@ use dolomedes_document::url::action;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Content, Data, Ending, Extraction, Follow, Headers, Item, Metadata, Problem, RuleCounts, RuleSet,
+    Answer, Content, Data, Ending, Extraction, Follow, Headers, Item, Metadata, Problem, RuleCounts, RuleSet,
     body::{Converted, Reading, Syntax},
     content,
     document::{Document, Format, Node, Page, Storage},
@@ -43,7 +43,7 @@ pub fn extract_response(
 ) -> Results {
     extract_visit(
         page,
-        Visit { headers, request, today: None, failure: None },
+        Visit { headers, request, today: None, failure: None, answers: &[] },
         rules,
         content,
         wants_metadata,
@@ -61,6 +61,8 @@ pub struct Visit<'a> {
     pub today: Option<NaiveDate>,
     /// Why there is no page. Only rules with `keep-failed` then give an item.
     pub failure: Option<&'a str>,
+    /// One for each of [`RuleSet::calls_for`].
+    pub answers: &'a [Answer],
 }
 
 /// As [`extract_response`], with all that is known about the visit.
@@ -91,15 +93,15 @@ pub fn extract_visit(
 /// Runs the rules on the page, or on its body in the format that one of them asks for.
 fn apply<'a>(
     document: &'a Document<'a>,
-    Visit { request, failure, .. }: Visit<'a>,
+    Visit { request, failure, answers, .. }: Visit<'a>,
     set: &RuleSet,
 ) -> Results {
     if let Some(cause) = failure {
-        return Evaluator { document, request }.keep_failed(set, cause);
+        return Evaluator { document, request, answers }.keep_failed(set, cause);
     }
     let conversion = set.reading(&document.page, request).map(|rule| convert(document, rule));
     let (format, converted) = match conversion {
-        None | Some(Ok(None)) => return Evaluator { document, request }.run(set),
+        None | Some(Ok(None)) => return Evaluator { document, request, answers }.run(set),
         Some(Ok(Some(converted))) => converted,
         Some(Err(cause)) => {
             // As for an error page in a listing, another attempt may get the right body.
@@ -113,7 +115,7 @@ fn apply<'a>(
     let storage = Storage::default();
     let mut own = Document::converted(document.page, &storage, format, converted);
     (own.headers, own.today) = (document.headers, document.today);
-    let results = Evaluator { document: &own, request }.run(set);
+    let results = Evaluator { document: &own, request, answers }.run(set);
     for (problem, note) in own.take_notes() {
         document.note_as(problem, &note);
     }
@@ -173,6 +175,7 @@ fn garbled_part(results: &Results) -> Option<String> {
 pub(super) struct Evaluator<'a> {
     pub document: &'a Document<'a>,
     pub request: &'a Request,
+    pub answers: &'a [Answer],
 }
 
 /// What one rule has found on the page.
@@ -185,7 +188,9 @@ pub(super) struct Found {
     pub hashes: Vec<u64>,
     /// Its items, including those that are left out.
     pub entries: u32,
-    filled: Vec<u32>,
+    pub filled: Vec<u32>,
+    /// The names for `filled`, if the rule has no `fields`.
+    pub names: Vec<String>,
 }
 
 impl<'a> Evaluator<'a> {
@@ -209,7 +214,10 @@ impl<'a> Evaluator<'a> {
                 ),
             );
         }
-        let root = if rules.iter().all(|rule| rule.reads_nothing()) {
+        let root = if rules
+            .iter()
+            .all(|rule| rule.reads_nothing() && (rule.call.is_none() || rule.expect.page.is_empty()))
+        {
             Some(Node::Text("".into()))
         } else {
             (!document.page.body.trim_ascii().is_empty())
@@ -231,6 +239,11 @@ impl<'a> Evaluator<'a> {
         let own = self.request.page_variables(document.page.url);
         let variables = globals.with(&own);
         let mut found: Vec<Found> = rules.iter().map(|_| Found::default()).collect();
+        for (rule, found) in rules.iter().zip(&mut found) {
+            if let Some(call) = &rule.call {
+                self.report(rule, self.take_answer(set, rule, call, &variables, found));
+            }
+        }
         if let Some(root) = &root {
             // Links come first, so that a page whose items reach a limit does not end the pagination.
             for (rule, found) in rules.iter().zip(&mut found) {
@@ -240,7 +253,11 @@ impl<'a> Evaluator<'a> {
                 let links = found.requests.list.iter().filter(|_| rule.paginate.is_some());
                 found.hashes = links.map(|link| xxh3_64(link.url.as_str().as_bytes())).collect();
             }
-            for (rule, found) in rules.iter().zip(&mut found).filter(|(rule, _)| !rule.fields.is_empty()) {
+            for (rule, found) in rules
+                .iter()
+                .zip(&mut found)
+                .filter(|(rule, _)| !rule.fields.is_empty() && rule.call.is_none())
+            {
                 let of_page = found.requests.list.len();
                 self.items(rule, root, &variables, found);
                 // Without a key, entries may differ only in where they lead.
@@ -253,7 +270,9 @@ impl<'a> Evaluator<'a> {
         let (mut results, mut requests) = (Results::default(), Requests::default());
         let has_pages = rules.iter().any(|rule| rule.has_pages());
         for (rule, mut found) in rules.into_iter().zip(found) {
-            if rule.is_listing() {
+            if rule.call.is_some() {
+                results.listings.push(self.called_listing(rule, &found));
+            } else if rule.is_listing() {
                 let page = self.continue_listing(rule, root.as_ref(), variables, &mut found);
                 if matches!(page.ending, Some(Ending::Repeats | Ending::RepeatsFirst)) {
                     results.repeats = Some(rule.name.clone());
@@ -265,19 +284,25 @@ impl<'a> Evaluator<'a> {
             {
                 results.warnings.push(format!("rule `{}`: entries with different carried values lead to one page, which gets only the first; to keep them all, let this rule write its own items", rule.name));
             }
-            let empty = u64::from(!rule.fields.is_empty() && found.entries == 0);
+            let wants_items = match rule.call {
+                Some(_) => found.requests.list.is_empty(),
+                None => !rule.fields.is_empty(),
+            };
+            let empty = u64::from(wants_items && found.entries == 0);
             results
                 .extraction
                 .counts
                 .push((rule.name.clone(), RuleCounts { pages: 1, empty, ..found.counts }));
             results.left_out.push(found.entries.saturating_sub(found.items.len() as u32));
             results.filled.push(found.filled);
+            results.field_names.push(found.names);
             results.extraction.items.append(&mut found.items);
             results.next_page = results.next_page.or(found.requests.next_page);
             found.requests.list.into_iter().for_each(|planned| _ = requests.add(planned));
         }
         if set.follow_only
             && !has_pages
+            && self.answers.is_empty()
             && let Some(page) = results.listings.iter().find(|page| page.layout.is_some())
         {
             results.warnings.extend(self.unread_next_page(&page.rule, &requests.list));
@@ -406,7 +431,7 @@ impl<'a> Evaluator<'a> {
         });
     }
 
-    fn emit(
+    pub(super) fn emit(
         &self,
         rule: &Rule,
         (index, members): (u32, Members),
@@ -415,13 +440,19 @@ impl<'a> Evaluator<'a> {
         found: &mut Found,
     ) -> Result<(), String> {
         let members = without_helpers(&rule.fields, members);
-        if is_wanted {
+        if rule.fields.is_empty() {
+            found.count_by_name(&members);
+        } else if is_wanted {
             found.filled.resize(members.len(), 0);
-            for (count, (name, value)) in found.filled.iter_mut().zip(&members) {
-                if self.document.is_garbled() && value.has_replacement() {
+            for (count, (_, value)) in found.filled.iter_mut().zip(&members) {
+                *count += u32::from(value.is_filled());
+            }
+        }
+        if is_wanted && (self.document.is_garbled() || rule.call.is_some()) {
+            for (name, _) in members.iter().filter(|(_, value)| value.has_replacement()) {
+                if self.document.has_invalid_bytes() {
                     outcome.fail(name, UNDECODABLE.into());
                 }
-                *count += u32::from(value.is_filled());
             }
         }
         let data = Data::Object(members);

@@ -31,8 +31,10 @@ pub struct Profile {
     pub fields: Vec<String>,
     /// Those of its `key`.
     pub key: Vec<String>,
-    /// Whether a page has many of its items.
+    /// Whether a page may have many of its items.
     pub has_each: bool,
+    /// Whether its items come from a function, so that `fields` may be empty.
+    pub calls: bool,
     /// Whether it has `expect.page`.
     pub checks_pages: bool,
     /// Those of its `expect`.
@@ -50,7 +52,8 @@ impl RuleSet {
                 name: rule.name.clone(),
                 fields: written.map(|field| field.name.to_string()).collect(),
                 key: rule.key.clone(),
-                has_each: !rule.each.is_empty(),
+                has_each: !rule.each.is_empty() || rule.call.is_some(),
+                calls: rule.call.is_some(),
                 checks_pages: !rule.expect.page.is_empty(),
                 bounds: rule.expect.bounds.clone(),
             });

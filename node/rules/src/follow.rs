@@ -45,7 +45,7 @@ impl Requests {
         at == next
     }
 
-    fn charge(&mut self, planned: Planned, document: &Document<'_>) -> Result<(), String> {
+    pub(super) fn charge(&mut self, planned: Planned, document: &Document<'_>) -> Result<(), String> {
         let bytes = planned.url.as_str().len() + planned.request.encoded_len() + size_of::<Follow>();
         if self.add(planned) {
             document.output.spend(bytes).inspect_err(|_| _ = self.list.pop())?;

@@ -10,6 +10,7 @@
 mod body;
 pub mod bound;
 mod budget;
+mod call;
 mod compile;
 mod content;
 mod convert;
@@ -43,8 +44,9 @@ mod yaml;
 #[cfg(test)]
 mod tests;
 
+pub use call::{Answer, Asked, Call, DEFAULT_HANDLER, MAX_COUNTED_FIELDS, Object};
 pub use chrono::NaiveDate;
-pub use content::{Content, ContentFormat, filter};
+pub use content::{Content, ContentFormat, cleaned, filter};
 pub use document::Page;
 pub use draft::{
     draft,

@@ -18,6 +18,9 @@ const FRAME: std::ops::RangeInclusive<usize> = 1..=16;
 /// The elements of a page without entries that are compared with a layout.
 const MAX_ELEMENTS: usize = 20_000;
 
+/// The ancestors of an element in a wrapper in `body`, with the document itself.
+const OUTER_DEPTH: usize = 4;
+
 type Element<'a> = NodeRef<'a, scraper::Node>;
 
 /// The look of a page with entries. Elements are known by the hash of their tag, id and first class.
@@ -167,6 +170,17 @@ fn layout(first: Element<'_>, second: Option<Element<'_>>) -> Layout {
     layout
 }
 
+/// Whether JSON has a list other than one of errors.
+fn has_list(value: &Value) -> bool {
+    match value {
+        Value::Array(_) => true,
+        Value::Object(members) => {
+            members.iter().any(|(name, value)| !name.starts_with("error") && has_list(value))
+        }
+        _ => false,
+    }
+}
+
 fn is_wrapper(node: Element<'_>) -> bool {
     node.value()
         .as_element()
@@ -272,6 +286,43 @@ impl<'a> Evaluator<'a> {
                         .or_insert(alike);
                 }
             }
+        }
+        page
+    }
+
+    /// The same for a rule whose selectors are unknown. An empty page must keep the site's landmarks, or have a JSON list.
+    pub(super) fn opaque_listing_page(&self, rule: &Rule, is_list: bool, has_entries: bool) -> ListingPage {
+        let document = self.document;
+        let mut page = ListingPage {
+            rule: rule.name.clone(),
+            is_list,
+            is_expected: !rule.expect.page.is_empty(),
+            layout: has_entries.then(Layout::default),
+            ..ListingPage::default()
+        };
+        if document.format == Format::Json && !has_entries {
+            let json = serde_json::from_str(&document.decoded().text);
+            page.has_container = Some(json.is_ok_and(|json| has_list(&json)));
+        }
+        if document.format != Format::Html || has_entries && !is_list {
+            return page;
+        }
+        for node in document.html().tree.root().descendants().take(MAX_ELEMENTS) {
+            let is_landmark = node
+                .value()
+                .as_element()
+                .is_some_and(|it| matches!(it.name(), "header" | "nav" | "main" | "footer"));
+            // An entry may have a header of its own, and a pager goes with the entries.
+            let is_outer = || node.ancestors().count() <= OUTER_DEPTH;
+            let Some((hash, _)) = (is_landmark && is_outer()).then(|| signature(node)).flatten() else {
+                continue;
+            };
+            page.elements.insert(hash, 0);
+        }
+        if let Some(layout) = &mut page.layout {
+            layout.frame = page.elements.keys().copied().collect();
+            layout.frame.sort_unstable();
+            layout.frame.truncate(*FRAME.end());
         }
         page
     }

@@ -30,6 +30,8 @@ pub struct Results {
     pub listings: Vec<ListingPage>,
     /// For each rule in the `counts` of `extraction`, how many of its items have a value in each field.
     pub filled: Vec<Vec<u32>>,
+    /// For each of those rules, the names of these fields if it does not declare them.
+    pub field_names: Vec<Vec<String>>,
     /// For each of those rules, its matches that `when` has left out.
     pub left_out: Vec<u32>,
     /// For the user. They do not make the results incomplete.

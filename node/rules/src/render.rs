@@ -5,7 +5,7 @@ use std::{collections::HashMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::document::{Format, Page};
-use super::{Extraction, Follow, Request, RuleSet};
+use super::{Extraction, Follow, Request, RuleError, RuleSet};
 
 /// The attribute of the `script` elements that hold replies. Its value is the reply's URL.
 const REPLY_ATTRIBUTE: &str = "data-dolomedes-reply";
@@ -35,6 +35,8 @@ pub enum Step {
         /// `None`: until the page's deadline.
         timeout: Option<Duration>,
     },
+    /// Let this much time pass.
+    Sleep(Duration),
     /// Scroll to the end until the page stops growing.
     Scroll {
         /// How often at most.
@@ -51,10 +53,23 @@ pub enum Step {
     },
 }
 
+impl Step {
+    /// Reads one in the syntax of a rule file.
+    pub fn parse(text: &str) -> Result<Self, RuleError> {
+        crate::compile::step(&crate::yaml::Yaml::parse(text)?)
+    }
+
+    /// The time that it takes on purpose, which the page's deadline does not include.
+    pub fn sleep(&self) -> Duration {
+        if let Self::Sleep(time) = self { *time } else { Duration::ZERO }
+    }
+}
+
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Wait { css, .. } => write!(f, "wait: {css}"),
+            Self::Sleep(time) => write!(f, "sleep: {time:?}"),
             Self::Scroll { .. } => f.write_str("scroll: end"),
             Self::Click { css, text: None, .. } => write!(f, "click: {css}"),
             Self::Click { css, text: Some(text), .. } => write!(f, "click: {css}, text: {text}"),
@@ -180,7 +195,7 @@ mod tests {
             ("steps: [{wait: a, max: 3}]", "`max`"),
             ("steps: [{wait: a, timeout: soon}]", "10s"),
             ("steps: [{scroll: top}]", "`scroll: end`"),
-            ("steps: [{type: a}]", "`wait`, `scroll` or `click`"),
+            ("steps: [{type: a}]", "`wait`, `sleep`, `scroll` or `click`"),
             ("each: {reply: /api}", "`json:`"),
         ] {
             let error = RuleSet::parse(&format!("rules: [{{name: a, {keys}, fields: {{a: {{css: a}}}}}}]"))

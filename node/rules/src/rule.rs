@@ -19,13 +19,15 @@ use super::request::plan::{Parameter, Plan, UrlTemplate};
 use super::request::start::{ANY_DAY, Start, globals};
 use super::select::Selector;
 use super::template::Template;
-use super::{Item, Planned, Request, RuleError, compile};
+use super::{Call, Item, Planned, Request, RuleError, compile};
 
 /// A validated rule file.
 #[derive(Debug)]
 pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
     pub(super) start: Vec<Start>,
+    /// The top-level `requests`, which follow those of `start`.
+    pub(super) requests: Vec<Planned>,
     pub(super) follow_only: bool,
     pub(super) sitemaps: Option<bool>,
     /// Likely mistakes, each with its position.
@@ -153,13 +155,13 @@ impl RuleSet {
     #[doc(hidden)]
     pub fn meant_for(&self, url: &Url, request: &Request) -> Vec<(&str, bool)> {
         let meant = self.rules.iter().filter(|rule| rule.is_meant(request) && rule.filter.accepts_url(url));
-        meant.map(|rule| (rule.name.as_str(), !rule.follow.is_empty() || rule.paginate.is_some())).collect()
+        meant.map(|rule| (rule.name.as_str(), rule.makes_requests())).collect()
     }
 
     /// Whether the sitemaps in robots.txt are read. Under `follow-only`, rules with links of their own must ask for them.
     #[doc(hidden)]
     pub fn reads_sitemaps(&self, seed_is_front_page: bool) -> bool {
-        let has_links = self.rules.iter().any(|rule| !rule.follow.is_empty() || rule.paginate.is_some());
+        let has_links = self.rules.iter().any(Rule::makes_requests);
         self.sitemaps.unwrap_or(!self.follow_only || seed_is_front_page && !has_links)
     }
 
@@ -172,7 +174,7 @@ impl RuleSet {
     /// Whether it has `start`.
     #[doc(hidden)]
     pub fn has_start(&self) -> bool {
-        !self.start.is_empty()
+        !self.start.is_empty() || !self.requests.is_empty()
     }
 
     /// The requests of `start` on some day.
@@ -185,13 +187,14 @@ impl RuleSet {
     /// The same on a given day.
     #[doc(hidden)]
     pub fn start_on(&self, today: Option<NaiveDate>) -> impl Iterator<Item = Result<Planned, String>> {
-        self.start.iter().flat_map(move |start| {
+        let built = self.start.iter().flat_map(move |start| {
             let (requests, error) = match start.requests(globals(today, &self.args), Start::budget()) {
                 Ok(requests) => (Some(requests), None),
                 Err(error) => (None, Some(Err(error))),
             };
             requests.into_iter().flatten().chain(error)
-        })
+        });
+        built.chain(self.requests.iter().cloned().map(Ok))
     }
 
     /// The values of the item's key, if its rule has one and none is missing.
@@ -215,6 +218,8 @@ impl RuleSet {
 pub(super) struct Rule {
     pub name: String,
     pub filter: Filter,
+    /// The function that finds its items and requests. Its `fields` then select from each of those items.
+    pub call: Option<Call>,
     pub reading: Option<Reading>,
     /// Whether a request that fails gives an item of what it carries.
     pub keeps_failed: bool,
@@ -323,6 +328,10 @@ impl Rule {
         self.paginate.is_some() || self.follow.iter().any(Link::is_cursor)
     }
 
+    fn makes_requests(&self) -> bool {
+        !self.follow.is_empty() || self.paginate.is_some() || self.call.is_some()
+    }
+
     pub(super) fn is_listing(&self) -> bool {
         !self.each.is_empty() || !self.follow.is_empty() || self.paginate.is_some()
     }
@@ -340,6 +349,9 @@ impl Rule {
     }
 
     pub(super) fn reads(&self, format: Format) -> bool {
+        if self.call.is_some() {
+            return false;
+        }
         let has_items = match [&self.within, &self.each].into_iter().find(|sources| !sources.is_empty()) {
             Some(sources) => reads(sources, format),
             None => self.fields.iter().chain(&self.parent_fields).any(|field| field.reads(format)),

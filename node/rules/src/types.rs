@@ -38,7 +38,9 @@ impl RuleSet {
     #[doc(hidden)]
     pub fn item_types(&self) -> ItemTypes {
         let mut types = ItemTypes::new();
-        for rule in self.rules.iter().filter(|rule| rule.emits && !rule.fields.is_empty()) {
+        for rule in
+            self.rules.iter().filter(|rule| rule.emits && (!rule.fields.is_empty() || rule.call.is_some()))
+        {
             types.insert(rule.name.clone(), rule.written_fields().map(|field| self.type_of(field)).collect());
         }
         types

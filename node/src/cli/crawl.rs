@@ -1,5 +1,7 @@
 //! `dolomedes crawl`: runs an embedded crawl, shows its progress and prints its summary.
 
+mod parent;
+
 use std::{io::Write as _, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
@@ -12,7 +14,7 @@ use dolomedes_server::web::{self, CrawlBackend, HttpArgs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use super::{Exit, Usage, progress};
+use super::{Exit, Usage, handlers::HandlerArgs, progress};
 
 #[derive(clap::Args)]
 pub(super) struct CrawlArgs {
@@ -23,10 +25,19 @@ pub(super) struct CrawlArgs {
     strict: bool,
     #[command(flatten)]
     http: HttpArgs,
+    #[command(flatten)]
+    handlers: HandlerArgs,
+    /// End when standard input closes, and print an empty line when the output is open
+    #[arg(long, hide = true)]
+    parent: bool,
 }
 
 /// Runs the command.
-pub(super) fn run(CrawlArgs { options, strict, http }: CrawlArgs) -> anyhow::Result<Exit> {
+pub(super) fn run(CrawlArgs { options, strict, http, handlers, parent }: CrawlArgs) -> anyhow::Result<Exit> {
+    if parent {
+        parent::exit_with_parent();
+    }
+    handlers.install().map_err(Usage)?;
     super::proxy_variables::warn(&options.job.network);
     let config = config::resolve::resolve(options).map_err(Usage)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -34,14 +45,22 @@ pub(super) fn run(CrawlArgs { options, strict, http }: CrawlArgs) -> anyhow::Res
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let exit = runtime.block_on(crawl_and_report(config, &http, strict));
+    let watch = Arc::new(Watch::default());
+    if parent {
+        runtime.spawn(parent::announce_output(watch.clone()));
+    }
+    let exit = runtime.block_on(crawl_and_report(config, watch, &http, strict));
     // Tasks may still hold the engine, whose threads must end before the process does.
     runtime.shutdown_timeout(Duration::from_secs(2));
     exit
 }
 
-async fn crawl_and_report(config: CrawlConfig, http: &HttpArgs, strict: bool) -> anyhow::Result<Exit> {
-    let watch = Arc::new(Watch::default());
+async fn crawl_and_report(
+    config: CrawlConfig,
+    watch: Arc<Watch>,
+    http: &HttpArgs,
+    strict: bool,
+) -> anyhow::Result<Exit> {
     let stop = CancellationToken::new();
     let signalled = tokio::spawn(signals(stop.clone(), watch.clone())?);
     let server = web::Server::start(http).await?;

@@ -20,7 +20,7 @@ use dolomedes_netproto::fetch::{Limits, decode_body};
 use dolomedes_sink::archive::{Capture, MAX_BODY, Reader};
 use url::Url;
 
-use super::{Exit, Usage};
+use super::{Exit, Usage, handlers::HandlerArgs};
 
 /// Pages queued for the CPU pool, and their bytes.
 const MAX_PENDING: usize = 256;
@@ -48,11 +48,16 @@ pub(super) struct ExtractArgs {
     /// Print the summary on standard error as JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    handlers: HandlerArgs,
 }
 
 /// Runs the command.
 pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
     let version = Arc::new(RuleVersion::load_with(&args.rules, &args.arg).map_err(Usage)?);
+    args.handlers.install().map_err(Usage)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    runtime.block_on(items::handlers::check(&version.rules)).map_err(Usage)?;
     version.rules.warnings().iter().for_each(|warning| eprintln!("warning: {warning}"));
     if version.rules.downloads().next().is_some() {
         eprintln!("warning: nothing is fetched, so fields with `download` keep their URLs");
@@ -68,6 +73,7 @@ pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
         pending: VecDeque::new(),
         keys: HashSet::new(),
         pages: 0,
+        has_failed_call: false,
         reported: Instant::now(),
     };
     let complete = match run.all(&args.files) {
@@ -96,6 +102,7 @@ struct Run {
     pending: VecDeque<(Url, usize, Pending)>,
     keys: HashSet<u128>,
     pages: u64,
+    has_failed_call: bool,
     reported: Instant,
 }
 
@@ -127,7 +134,7 @@ impl Run {
         complete &= self.resolve(revisits, files)?;
         self.drain(0)?;
         self.out.flush()?;
-        Ok(complete)
+        Ok(complete && !self.has_failed_call)
     }
 
     /// Extracts revisits from the bodies of their originals, and returns whether all of those were found.
@@ -213,6 +220,7 @@ impl Run {
         {
             let Some((url, _, pending)) = self.pending.pop_front() else { break };
             let mut output = pending.wait();
+            self.has_failed_call |= output.call_failure.is_some();
             if self.keys.len() >= MAX_KEYS {
                 eprintln!(
                     "warning: over {MAX_KEYS} keys; further items may repeat earlier ones, with the same id"

@@ -12,15 +12,19 @@ mod documents;
 mod extract;
 mod fetch;
 mod generate;
+mod handlers;
 mod help;
 mod items;
 mod job;
 mod lock;
+mod mcp;
 mod node;
 mod outdated;
 mod problems;
 mod progress;
 mod proxy_variables;
+#[cfg(test)]
+mod python_options;
 mod queue;
 mod redundancy;
 #[cfg(test)]
@@ -86,6 +90,8 @@ enum Command {
     Extract(extract::ExtractArgs),
     /// Serve an HTTP API that Firecrawl's clients speak, and the dashboard, from a one-node cluster
     Serve(Box<node::serve::ServeArgs>),
+    /// Serve the Model Context Protocol on standard input and output, through a `serve` that it starts unless one is running
+    Mcp(Box<node::serve::ServeArgs>),
     /// Run a cluster node: bootstrap a cluster, join one, or restart
     Node(Box<node::NodeArgs>),
     /// Show cluster status and manage members and tokens
@@ -133,6 +139,12 @@ pub fn main() -> ExitCode {
     {
         return documents::run(&request.to_string_lossy());
     }
+    if let [_, command, parent, program] = &std::env::args_os().collect::<Vec<_>>()[..]
+        && command == dolomedes_items::handlers::COMMAND
+    {
+        let parent = parent.to_string_lossy().parse().unwrap_or_default();
+        return dolomedes_items::handlers::supervise(parent, &program.to_string_lossy());
+    }
     dolomedes_items::documents::enable();
     let cli = match node::arguments(Cli::command).and_then(Cli::try_parse_from) {
         Ok(cli) => cli,
@@ -162,6 +174,7 @@ pub fn main() -> ExitCode {
         Command::Rules(args) => rules::run(args),
         Command::Extract(args) => extract::run(&args),
         Command::Serve(args) => node::serve::run(*args),
+        Command::Mcp(args) => mcp::run(&args),
         Command::Node(args) => node::run(*args),
         Command::Cluster(args) => cluster::run(args),
         Command::Job(args) => job::run(args),

@@ -104,6 +104,8 @@ pub(super) struct NodeArgs {
     #[command(flatten)]
     browser: dolomedes_options::BrowserOptions,
     #[command(flatten)]
+    handlers: super::handlers::HandlerArgs,
+    #[command(flatten)]
     http: web::HttpArgs,
     #[command(flatten)]
     api: web::ApiFlags,
@@ -171,6 +173,7 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
     }
     args.scaling.policy()?;
     args.api.check().map_err(Usage)?;
+    args.handlers.install().map_err(Usage)?;
     if let Some(flag) = args.api.first_set().filter(|_| !args.http.listens()) {
         return Err(Usage(anyhow::anyhow!(
             "{flag} applies to the HTTP API; add --http-listen, or pass it to `job submit`"
@@ -253,7 +256,8 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let routes = routes.await?;
     if let Some(http) = &http {
         let backend = web::ClusterBackend::new(routes.clone(), monitor.clone(), &security);
-        http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, &node, clock)?);
+        let reader = api::ResultReader::new(node.clone(), security.clone(), jobs.clone());
+        http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, &node, reader, clock)?);
         http.attach(if args.without_tokens { backend.without_tokens(node.dir().path())? } else { backend });
     }
     let stopping = CancellationToken::new();

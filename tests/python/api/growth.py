@@ -67,6 +67,9 @@ class Comparison:
         if old is None or new is None:
             # An input may lose a constraint, and an output may gain one.
             return [] if (new if self.is_input else old) is None else changed
+        if keyword == "dependencies":
+            # Those of a key that is new refuse no old file.
+            return [] if all(new.get(name, needed) == needed for name, needed in old.items()) else changed
         if keyword in ("items", "additionalProperties"):
             return self.breaks(old, new, at)
         if keyword in ("anyOf", "allOf", "oneOf"):

@@ -19,7 +19,7 @@ pub use self::{
     job::JobSpec,
     network::{NetworkConfig, USER_AGENT},
     render::{RenderConfig, browsers},
-    run::RunConfig,
+    run::{Reach, RunConfig},
 };
 
 /// The resolved configuration of a crawl.
@@ -84,6 +84,15 @@ pub struct ExtractConfig {
     pub content: Option<Content>,
     /// Whether to add metadata to records.
     pub metadata: bool,
+}
+
+impl ExtractConfig {
+    /// Fails unless this process can run the functions that the rules call.
+    #[doc(hidden)]
+    pub async fn check_handlers(&self) -> anyhow::Result<()> {
+        let Some(text) = self.rules.as_ref().filter(|text| text.contains("call")) else { return Ok(()) };
+        dolomedes_items::handlers::check(&dolomedes_rules::RuleSet::parse(text)?).await
+    }
 }
 
 /// What to print.

@@ -6,11 +6,12 @@ use anyhow::{Context as _, ensure};
 use dolomedes_browser::Pool;
 use dolomedes_document::url::pattern::UrlPatterns;
 use dolomedes_options::{BrowserOptions, RenderOptions};
-use dolomedes_rules::{RenderMode, RuleSet};
+use dolomedes_rules::{RenderMode, RuleSet, Step};
 use url::Url;
 
 use super::bounds::{bounded, deadline};
 
+const MAX_STEPS: usize = 50;
 const MAX_BROWSERS: u32 = 256;
 
 /// Which pages are rendered, and how.
@@ -21,6 +22,8 @@ pub struct RenderConfig {
     never: UrlPatterns,
     /// The deadline of a page.
     pub timeout: Duration,
+    /// What is done on every page before the steps of its rules.
+    pub steps: Vec<Step>,
     /// Whether images and fonts are fetched.
     pub images: bool,
     /// Whether a PNG is taken.
@@ -51,6 +54,7 @@ impl RenderConfig {
             ("--screenshot", screenshot),
             ("--no-render-url", !options.no_render_url.is_empty()),
             ("--render-timeout", options.render_timeout.is_some()),
+            ("--render-step", !options.render_step.is_empty()),
             ("--render-images", options.render_images),
         ] {
             ensure!(
@@ -67,11 +71,23 @@ impl RenderConfig {
             always: patterns("--render-url", &options.render_url)?,
             never: patterns("--no-render-url", &options.no_render_url)?,
             timeout: deadline("--render-timeout", options.render_timeout, 30_000)?,
+            steps: Self::parse_steps(&options.render_step)?,
             images: options.render_images || screenshot,
             screenshot,
             is_enabled,
             pool: Pool::default(),
         })
+    }
+
+    /// Each value is a mapping, or the YAML text of one.
+    pub fn parse_steps(values: &[serde_json::Value]) -> anyhow::Result<Vec<Step>> {
+        ensure!(values.len() <= MAX_STEPS, "there are over {MAX_STEPS} steps; remove some");
+        let mut steps = Vec::new();
+        for value in values {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            steps.push(Step::parse(&text).context("in a step")?);
+        }
+        Ok(steps)
     }
 
     /// The mode for a page whose rules have none. A route shows its own content only in a browser.
@@ -92,6 +108,9 @@ impl RenderConfig {
             if !patterns.patterns().is_empty() {
                 text += &format!(" ({word} for {})", patterns.patterns().join(", "));
             }
+        }
+        for step in &self.steps {
+            text += &format!(" ({step})");
         }
         text
     }

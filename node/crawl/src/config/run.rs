@@ -9,6 +9,49 @@ use crate::politeness::RejectionRules;
 
 const MAX_CONCURRENCY: u32 = 4_096;
 
+/// The options that widen or narrow the scope, beyond what is stored with a crawl.
+#[derive(Clone, Debug, Default)]
+pub struct Reach {
+    /// See `--ignore-query`.
+    pub ignores_query: bool,
+    /// See `--external-links`.
+    pub has_external_links: bool,
+    /// See `--follow-moved-seeds`.
+    pub follows_moved_seeds: bool,
+    /// See `--try-sitemap`.
+    pub tries_sitemap: bool,
+    /// See `--below-path`. It is encoded as in a URL.
+    pub below_path: Option<String>,
+}
+
+impl Reach {
+    fn resolve(options: &JobOptions) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            !(options.try_sitemap && options.no_sitemaps),
+            "--try-sitemap contradicts --no-sitemaps; remove one"
+        );
+        let mut below_path = None;
+        if let Some(path) = &options.below_path {
+            anyhow::ensure!(
+                path.starts_with('/') && !path.contains(['?', '#']),
+                "--below-path must be a path such as /docs"
+            );
+            let url = dolomedes_document::url::canonical::parse(
+                &format!("http://host{path}"),
+                &Default::default(),
+            )?;
+            below_path = Some(url.path().to_owned());
+        }
+        Ok(Self {
+            ignores_query: options.ignore_query,
+            has_external_links: options.external_links,
+            follows_moved_seeds: options.follow_moved_seeds,
+            tries_sitemap: options.try_sitemap,
+            below_path,
+        })
+    }
+}
+
 /// Limits and politeness settings, which may change between runs.
 #[derive(Clone, Debug)]
 pub struct RunConfig {
@@ -40,6 +83,8 @@ pub struct RunConfig {
     pub follow_logout: bool,
     /// The URLs that it requests although they look like actions.
     pub follow_actions: UrlPatterns,
+    /// Further options of the scope.
+    pub reach: Reach,
     /// Whether skipped.jsonl is written.
     pub skipped: bool,
     /// The size in bytes at which WARC files rotate.
@@ -89,6 +134,7 @@ impl RunConfig {
         Ok(Self {
             assets_hosts: assets_hosts.collect::<anyhow::Result<_>>()?,
             retry_statuses: options.retry_status.clone(),
+            reach: Reach::resolve(options)?,
             skipped: options.skipped,
             follow_logout: options.follow_logout,
             follow_actions: UrlPatterns::new(&options.follow_action)

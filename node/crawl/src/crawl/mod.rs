@@ -132,6 +132,10 @@ async fn run_embedded(
             .transpose()
             .map_err(dolomedes_options::Usage)?;
     }
+    stop.run_until_cancelled(config.extract.check_handlers())
+        .await
+        .transpose()
+        .map_err(dolomedes_options::Usage)?;
     let offsets = (!config.fresh).then(|| config.data_dir.join("sinks"));
     tokio::select! {
         biased;

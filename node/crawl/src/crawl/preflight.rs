@@ -158,8 +158,10 @@ impl Preflight {
             );
             reporter.warn("sitemaps", text);
         }
-        let messages =
-            next.map(|work| Source::new(links, &work, reporter.now_ms()).robots_sitemaps(sitemaps));
+        let messages = next.map(|work| {
+            Source::new(links, &work, reporter.now_ms())
+                .robots_sitemaps(sitemaps, |url| fetched.verdict.allows(url))
+        });
         (fetched, messages.unwrap_or_default())
     }
 }

@@ -6,7 +6,7 @@ use anyhow::anyhow;
 use dolomedes_document::url::host_key;
 use dolomedes_items::RuleVersion;
 use dolomedes_options::{clock::Clock, redact::is_credential};
-use dolomedes_rules::{RenderMode, Request};
+use dolomedes_rules::{RenderMode, Request, Step};
 use http::HeaderMap;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -14,7 +14,7 @@ use url::Url;
 
 use super::single::{Gate, Single, SinglePage};
 use crate::{
-    config::CrawlConfig,
+    config::{CrawlConfig, NetworkConfig},
     middleware::BoxFuture,
     politeness::shared::{Limits, Permit, SharedHosts},
     stages::{
@@ -49,12 +49,32 @@ pub struct Scrape {
     pub mode: Option<RenderMode>,
     /// A request that would have to wait beyond it is refused at once.
     pub deadline: Instant,
+    /// What to do in the browser, if the page is rendered.
+    pub steps: Vec<Step>,
+    /// Whether a PNG is taken then.
+    pub screenshot: bool,
+}
+
+impl Scrape {
+    /// A plain request.
+    pub fn new(url: Url, deadline: Instant) -> Self {
+        Self {
+            url,
+            headers: HeaderMap::new(),
+            rules: None,
+            mode: None,
+            deadline,
+            steps: Vec::new(),
+            screenshot: false,
+        }
+    }
 }
 
 /// Fetches pages on demand.
 pub struct Scraper {
     requester: Requester,
     renderer: Renderer,
+    network: NetworkConfig,
     robots: Robots,
     delay: Duration,
     max_crawl_delay: Duration,
@@ -75,6 +95,7 @@ impl Scraper {
         Ok(Self {
             requester,
             renderer: Renderer::new(config.render.clone(), &config.network),
+            network: config.network.clone(),
             robots: Robots::default(),
             delay: Duration::from_millis(config.run.delay_ms),
             max_crawl_delay: Duration::from_millis(config.run.max_crawl_delay_ms),
@@ -87,7 +108,7 @@ impl Scraper {
     /// The page at the end of the redirects. A bot challenge is an error.
     pub async fn scrape(
         &self,
-        Scrape { url, headers, rules, mode, deadline }: Scrape,
+        Scrape { url, headers, rules, mode, deadline, steps, screenshot }: Scrape,
     ) -> anyhow::Result<SinglePage> {
         let (mut requester, mut request) = (self.requester.session(), Request::default());
         // What a caller's credentials have fetched must not reach another through the cache.
@@ -102,7 +123,9 @@ impl Scraper {
                     .insert(name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned());
             }
         }
-        let renderer = Some(&self.renderer);
+        let own =
+            (screenshot || !steps.is_empty()).then(|| self.renderer.with(&self.network, steps, screenshot));
+        let renderer = own.as_ref().or(Some(&self.renderer));
         let single =
             Single { requester: &requester, renderer, mode, rules: rules.as_ref(), round, pause: self.delay };
         single.fetch_through(url, request, Some(&Turns { scraper: self, deadline })).await

@@ -70,6 +70,8 @@ pub struct SinglePage {
     pub input: Input,
     /// How it was rendered.
     pub render: Option<RenderRecord>,
+    /// A PNG, if one was asked for.
+    pub screenshot: Option<bytes::Bytes>,
     /// Why content may be missing.
     pub notes: Vec<String>,
 }
@@ -176,6 +178,7 @@ impl<'a> Single<'a> {
 
 impl SinglePage {
     fn new(url: Url, request: Arc<Request>, fetched: Fetched, dom: Option<Dom>, now_ms: u64) -> Self {
+        let screenshot = dom.as_ref().and_then(|dom| dom.screenshot.clone());
         let (response, render, notes) = match dom {
             Some(dom) => (dom.response, Some(dom.record), dom.notes),
             None => (fetched, None, Vec::new()),
@@ -189,6 +192,6 @@ impl SinglePage {
             body: response.body.clone(),
             fetched_at: rfc3339_ms(now_ms),
         };
-        Self { response, input, render, notes }
+        Self { response, input, render, screenshot, notes }
     }
 }

@@ -2,8 +2,11 @@
 
 use std::{pin::pin, sync::Arc, time::SystemTime};
 
-use dolomedes_document::url::action;
-use dolomedes_items::{Comparison, Output, RuleVersion};
+use dolomedes_document::{
+    sitemap::{after_notices, is_sitemap},
+    url::action,
+};
+use dolomedes_items::{Comparison, Output, RuleVersion, handlers::CallFailure};
 use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_sink::record::{Exchange, Extras, PageRecord, SkipReason, StoredFile, UrlOutcome};
@@ -255,6 +258,15 @@ impl Stages {
         };
         let status = response.status.as_u16();
         self.retries.on_reached();
+        if self.links.reach.tries_sitemap
+            && !matches!(verdict, Verdict::Follow(_))
+            && !(response.status.is_success() && is_sitemap(after_notices(&response.body)))
+            && response.status != StatusCode::NOT_MODIFIED
+            && plan.source(&self.links, self.reporter.now_ms()).is_guess()
+        {
+            draft.page.notes.push("the site has no sitemap here".into());
+            return Ok(Finding::new(End::Answered(UrlOutcome::Sitemap, None), None));
+        }
         self.links.hsts.learn(&plan.work.url, &response.headers, self.reporter.now_ms());
         if !is_large && self.large_sitemaps.needs_allowance(plan.identity, &response) {
             return Err(Again::now("large_sitemap"));
@@ -391,6 +403,9 @@ impl Stages {
             let rules = page.rules.clone().filter(|_| !is_stub);
             output = self.extractor.extract(rules, plan, response, &draft.page.fetched_at, with).await;
         }
+        if let Some(failure) = output.call_failure.take() {
+            return self.unanswered(plan, failure, page, draft);
+        }
         let tracked = rules.filter(|_| self.links.is_reconciled);
         let judged = tracked.filter(|_| page.has_content && !is_stub);
         let listed =
@@ -465,6 +480,26 @@ impl Stages {
             reading: Reading { body, listing, found, missed },
             ..finding
         })
+    }
+
+    /// Ends a visit whose callback has failed. It has neither items nor links, so that a retry repeats nothing.
+    fn unanswered(
+        &self,
+        plan: &Plan<'_>,
+        failure: CallFailure,
+        page: Page,
+        draft: &mut Draft,
+    ) -> Result<Finding, Again> {
+        let code = if failure.is_lost { ErrorCode::Handler } else { ErrorCode::Callback };
+        if failure.is_lost {
+            self.repeat(plan, code, Ok(page.response.clone()))?;
+        }
+        self.reporter.warn("callbacks", format!("{}: {}", plan.work.task.url, failure.cause));
+        draft.shortfalls.add(Kind::Page(code), &failure.cause);
+        draft.page.notes.push(failure.cause);
+        draft.page.notes.extend(failure.traceback);
+        let finding = Finding::new(End::Answered(UrlOutcome::Fetched, Some(code)), Some(page.response));
+        Ok(Finding { rendered: page.rendered, ..finding })
     }
 
     /// The `error` of a page's record. A body that only lacks its end has none, but has a shortfall.

@@ -21,6 +21,12 @@ impl SeedDirectories {
     }
 }
 
+/// Whether the path of `url` is `path`, with or without a final slash, or lies below it.
+pub(crate) fn is_below(url: &Url, path: &str) -> bool {
+    let rest = url.path().strip_prefix(path.trim_end_matches('/'));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
 fn key(url: &Url) -> String {
     let host = &url[Position::BeforeHost..Position::AfterPort];
     format!("{}{}", host.strip_prefix("www.").unwrap_or(host), directory(url))

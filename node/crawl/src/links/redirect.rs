@@ -55,6 +55,8 @@ pub(crate) fn next_hop(
             && matches!(source.scope(&canonical), Verdict::Out(OutReason::Prefix | OutReason::NotIncluded))
         || source.scope(&canonical).is_in()
         || rules.is_on_assets_host(&canonical)
+        || source.may_leave_for(&canonical, true)
+        || from.is_seed() && rules.reach.follows_moved_seeds
         || (from.is_seed() || promises_return(source, &canonical)) && same_site(source.url, &canonical);
 
     let mut via = from.via.clone();

@@ -27,7 +27,7 @@ use super::{
     prefix::{self, SeedDirectories},
 };
 use crate::{
-    config::{CrawlConfig, JobSpec},
+    config::{CrawlConfig, JobSpec, Reach},
     credentials,
     model::{
         known::{self, KnownCache},
@@ -54,6 +54,7 @@ pub(crate) struct LinkRules {
     /// The crawl's scope.
     scope: Scope,
     scope_kind: ScopeKind,
+    pub reach: Reach,
     /// What the seeds that are not stored with the job add to the scope.
     pub streamed_sites: Sites,
     /// Present with `--fold-twins`.
@@ -149,7 +150,7 @@ impl LinkRules {
         let job = &config.job;
         let canonical = CanonicalRules::for_options(job.keep_tracking, job.sort_query);
         let foreign_reasons = [
-            (SkipReason::Scope, job.scope != ScopeKind::Any),
+            (SkipReason::Scope, job.scope != ScopeKind::Any || config.run.reach.below_path.is_some()),
             (SkipReason::Include, !job.include.is_empty()),
             (SkipReason::Exclude, !job.exclude.is_empty()),
         ];
@@ -158,6 +159,7 @@ impl LinkRules {
             scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,
+            reach: config.run.reach.clone(),
             streamed_sites: Sites::new(job.scope, hash_seed),
             seed_origins: job.fold_twins.then(|| SeedOrigins::new(&job.seeds)),
             seed_directories: (job.scope == ScopeKind::Prefix).then(|| SeedDirectories::new(&job.seeds)),
@@ -268,6 +270,8 @@ impl LinkRules {
             self.scope.check(url),
             Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix)
         );
+        let outside =
+            outside || self.reach.below_path.as_ref().is_some_and(|path| !prefix::is_below(url, path));
         outside.then(|| canonical::join(url, "./", &self.canonical).ok()).flatten()
     }
 

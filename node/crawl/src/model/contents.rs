@@ -91,4 +91,7 @@ pub(crate) struct RuleContents {
     /// The page has the JSON list for its entries, but none in it.
     #[prost(bool, tag = "8")]
     pub is_empty_list: bool,
+    /// The names for `filled`, if the rule does not declare its fields.
+    #[prost(string, repeated, tag = "9")]
+    pub names: Vec<String>,
 }

@@ -21,6 +21,10 @@ pub enum ErrorCode {
     Browser,
     /// A script or data request of a rendered page failed.
     Resource,
+    /// A function that a rule calls has failed on the page.
+    Callback,
+    /// The process of such a function has died or hung.
+    Handler,
     /// A redirect names no target.
     RedirectWithoutLocation,
     /// A redirect's target is not a URL.
@@ -42,7 +46,7 @@ pub enum ErrorCode {
 impl ErrorCode {
     /// Whether a later attempt could fix this error in a final response, for example with a renewed login.
     pub(crate) fn may_pass(self) -> bool {
-        matches!(self, Self::Body(_) | Self::Resource | Self::Status(401..=403 | 407 | 409 | 421 | 423 | 451 | 500..))
+        matches!(self, Self::Body(_) | Self::Resource | Self::Callback | Self::Handler | Self::Status(401..=403 | 407 | 409 | 421 | 423 | 451 | 500..))
     }
 
     /// The text form.
@@ -55,6 +59,8 @@ impl ErrorCode {
             Self::Login => "login_failed",
             Self::Browser => "browser_failed",
             Self::Resource => "resource_failed",
+            Self::Callback => "callback_failed",
+            Self::Handler => "handler_failed",
             Self::RedirectWithoutLocation => "redirect_without_location",
             Self::RedirectInvalid => "redirect_invalid",
             Self::RedirectScheme => "redirect_scheme",

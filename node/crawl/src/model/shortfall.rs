@@ -112,9 +112,11 @@ impl Kind {
             Self::Pagination => {
                 "check the rule's `paginate`, or give it `expect.total` if the listing has only one page"
             }
-            Self::ItemCount => "check the rule with `dolomedes rules try`, or set its `expect.items`",
+            Self::ItemCount => {
+                "check the rule with `dolomedes rules try` (`rules repair` follows a redesign), or set its `expect.items`"
+            }
             Self::FieldEmpty => {
-                "check the field with `dolomedes rules try`, or set the rule's `expect.filled` (0 for an optional field)"
+                "check the field with `dolomedes rules try` (`rules repair` follows a redesign), or set the rule's `expect.filled` (0 for an optional field)"
             }
             Self::GoneUnconfirmed => {
                 "wait until that page works again, or pass --accept-gone if it is meant to stay so"
@@ -222,6 +224,12 @@ fn describe(code: ErrorCode) -> (&'static str, &'static str) {
             "check the login (a new crawl can --exclude what the account may not see)",
         ),
         ErrorCode::Browser => ("the browser failed", "check the browser and its memory, or lower --browsers"),
+        ErrorCode::Callback => {
+            ("a callback has failed", "fix it; the page's record has the traceback in `notes`")
+        }
+        ErrorCode::Handler => {
+            ("a handler has died or hung", "check its memory and output, or raise --handler-timeout")
+        }
         ErrorCode::Resource => ("a script or data request of the page failed", WAIT),
         ErrorCode::RedirectWithoutLocation | ErrorCode::RedirectInvalid | ErrorCode::RedirectScheme => {
             ("the redirect has no usable target", INSPECT)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dolomedes_raft::command::shortfalls::Account;
-use dolomedes_rules::Profile;
+use dolomedes_rules::{MAX_COUNTED_FIELDS, Profile};
 
 use crate::model::{contents::RuleContents, shortfall::Kind};
 
@@ -20,6 +20,8 @@ pub(super) struct Counts {
     pages: u64,
     left_out: u64,
     filled: Vec<u64>,
+    /// The same by name, for a rule that does not declare its fields.
+    filled_by_name: BTreeMap<String, u64>,
     /// The keys that the site has, and the items that have vanished from it.
     pub keys: u64,
     pub vanished: u64,
@@ -62,6 +64,11 @@ impl Counts {
         self.pages += 1;
         self.items += page.items;
         self.left_out += u64::from(page.left_out);
+        for (name, &count) in page.names.iter().zip(&page.filled) {
+            if self.filled_by_name.len() < MAX_COUNTED_FIELDS || self.filled_by_name.contains_key(name) {
+                *self.filled_by_name.entry(name.clone()).or_default() += u64::from(count);
+            }
+        }
         self.filled.resize(self.filled.len().max(page.filled.len()), 0);
         for (sum, count) in self.filled.iter_mut().zip(&page.filled) {
             *sum += u64::from(*count);
@@ -70,6 +77,12 @@ impl Counts {
 
     pub(super) fn is_empty(&self) -> bool {
         self.items == 0
+    }
+
+    /// Whether the rule is meant to have items. A function may only make requests.
+    pub(super) fn expects_items(&self, rule: &Profile, before: &RuleBaseline) -> bool {
+        let has_bounds = rule.bounds.min_items.is_some() || rule.bounds.max_items.is_some();
+        !rule.fields.is_empty() || rule.calls && (has_bounds || self.items > 0 || before.items > 0)
     }
 
     fn distinct(&self, rule: &Profile) -> u64 {
@@ -125,10 +138,12 @@ impl Counts {
         accepts: bool,
         account: &mut Account,
     ) {
-        before.fields.retain(|name, _| rule.fields.contains(name));
+        let mut fields: Vec<(&String, &u64)> = rule.fields.iter().zip(&self.filled).collect();
+        fields.extend(&self.filled_by_name);
+        before.fields.retain(|name, _| rule.fields.contains(name) || self.filled_by_name.contains_key(name));
         let items = self.items;
         let mut causes = Vec::new();
-        for (name, &filled) in rule.fields.iter().zip(&self.filled) {
+        for (name, &filled) in fields {
             let now = Share { filled, items, is_reported: false };
             let last = before.fields.entry(name.clone()).or_insert(now);
             let has_fallen =

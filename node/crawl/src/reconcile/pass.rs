@@ -341,7 +341,7 @@ impl Pass<'_> {
             }
             // A failure that has taken all items is a shortfall already.
             let has_failed = census.doubts.new_page.is_some() && counts.is_empty();
-            if has_all_pages && !has_failed && !rule.fields.is_empty() {
+            if has_all_pages && !has_failed && counts.expects_items(&rule, before) {
                 counts.check_items(&rule, before, held.contains(name), accepts, &mut census.shortfalls);
             }
             counts.check_fields(&rule, before, accepts, &mut census.shortfalls);

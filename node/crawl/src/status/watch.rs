@@ -53,6 +53,12 @@ impl Watch {
         Self { log, ..Self::default() }
     }
 
+    /// Whether the output files are open, and so hold only committed records.
+    #[doc(hidden)]
+    pub fn has_output(&self) -> bool {
+        self.delivery.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
     /// Takes over the activity of the job's previous run.
     #[doc(hidden)]
     pub fn continuing(self, previous: &Self) -> Self {

@@ -7,8 +7,8 @@ use crate::{
 };
 
 impl Scope {
-    /// `fields` are those of the items that the rule writes. `has_pages`: it has `paginate` or a cursor.
-    pub(super) fn expect(&self, rule: &Yaml, fields: &[&str], has_pages: bool) -> Result<Expect> {
+    /// `fields` are those of the items that the rule writes, if they are known. `has_pages`: it has `paginate` or a cursor.
+    pub(super) fn expect(&self, rule: &Yaml, fields: Option<&[&str]>, has_pages: bool) -> Result<Expect> {
         let mut expect = Expect::default();
         if let Some(total) = rule.get("paginate").and_then(|paginate| paginate.get("total")) {
             expect.total = non_empty(self.sources(total, &[])?, total)?;
@@ -30,7 +30,7 @@ impl Scope {
             }
             expect.total = non_empty(self.sources(total, &[])?, total)?;
         }
-        if fields.is_empty() {
+        if fields.is_some_and(<[_]>::is_empty) {
             super::forbid(yaml, &["items", "filled"], "applies to a rule that writes items; move it there")?;
         }
         if let Some(items) = yaml.get("items") {
@@ -45,7 +45,7 @@ impl Scope {
                 return Err(filled.error("expected a mapping such as `{price: 90%}`"));
             }
             for (name, value) in filled.entries() {
-                if !fields.contains(&name) {
+                if let Some(fields) = fields.filter(|fields| !fields.contains(&name)) {
                     return Err(value.error(unknown("field", name, fields)));
                 }
                 let share =

@@ -1,5 +1,6 @@
 //! Validates a rule file and compiles its selectors.
 
+mod call;
 mod expect;
 mod names;
 mod rendering;
@@ -12,6 +13,7 @@ use std::rc::Rc;
 
 use dolomedes_document::url::pattern::generalize;
 
+pub(crate) use self::rendering::step;
 use super::RuleError;
 use super::body::{Reading, Syntax};
 use super::bound::Bound;
@@ -36,7 +38,7 @@ const FIELD_KEYS: &[&str] = &[
     "download", "replace", "year", "emit", "carried",
 ];
 /// The keys of a rule or field that need cluster version 4. A rule's `emit` is older.
-const NEWEST_RULE_KEYS: &[&str] = &["read", "unzip", "keep-failed"];
+const NEWEST_RULE_KEYS: &[&str] = &["read", "unzip", "keep-failed", "call", "callbacks"];
 const NEWEST_FIELD_KEYS: &[&str] = &["replace", "year", "emit", "carried"];
 const RULE_KEYS: &[&str] = &["name", "match", "each", "fields", "follow", "namespaces", "locale"];
 /// The keys of a rule that need cluster version 3 or later.
@@ -50,13 +52,22 @@ const PAGE_NAMES: [&str; 5] = ["today", "args", "url", "page_url", "carried"];
 
 pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     let file = Yaml::parse(text)?;
-    file.check_keys(&["rules", "follow-only", "namespaces", "locale", "start", "sitemaps", "args"])?;
+    file.check_keys(&[
+        "rules",
+        "follow-only",
+        "namespaces",
+        "locale",
+        "start",
+        "sitemaps",
+        "args",
+        "requests",
+    ])?;
     let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.chars().collect()).collect();
     let mut scope = Scope { lines, ..Scope::default() }.nested(&file)?;
     let (_, bound) = Bound::split(text);
     scope.args = Rc::new(scope.args(&file, &bound)?);
     scope.files = Rc::new(bound.files);
-    if file.get("args").is_some() {
+    if file.get("args").or(file.get("requests")).is_some() {
         scope.needs_version_4();
     }
     scope.extended_if(file.get("start").or(file.get("sitemaps")).is_some());
@@ -78,6 +89,7 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     names::resolve(&mut findings, &mut rules, &mut start, follow_only)?;
     let Findings { warnings, is_extended, needs_version_4, headers, uses_today, .. } = findings;
     Ok(RuleSet {
+        requests: call::requests(file.list_at("requests")?, &rules)?,
         rules,
         start,
         warnings,
@@ -112,6 +124,8 @@ struct Scope {
     files: Rc<BTreeMap<String, String>>,
     /// Whether an enclosing selector gives JSON-LD.
     in_json_ld: bool,
+    /// Whether fields describe the items of a function.
+    selects_by_name: bool,
     patterns: Rc<Patterns>,
     findings: Rc<RefCell<Findings>>,
 }
@@ -123,6 +137,7 @@ struct Findings {
     is_extended: bool,
     needs_version_4: bool,
     uses_today: bool,
+    has_call: bool,
     headers: BTreeSet<String>,
     /// Names that are checked once the whole file is read, each with its position.
     rule_uses: Vec<(String, RuleError)>,
@@ -194,7 +209,9 @@ impl Scope {
             .map(|each| non_empty(self.sources(each, &[])?, each))
             .transpose()?
             .unwrap_or_default();
-        let fields = in_item.fields(yaml, "", &each)?;
+        let call = self.call(yaml)?;
+        let fields =
+            if call.is_some() { self.called_fields(yaml)? } else { in_item.fields(yaml, "", &each)? };
         let names: Vec<String> = fields.iter().map(|field| field.name.to_string()).collect();
         let of_item = [&names, &in_item.names[self.names.len()..]].concat();
         let in_link = Self { names: self.names.clone(), ..in_item.clone() };
@@ -206,10 +223,11 @@ impl Scope {
                 || field.reads_headers()
                 || field.template.is_some()
         };
-        if !fields.iter().any(selects) && (follow.is_empty() || !each.is_empty()) {
+        if call.is_none() && !fields.iter().any(selects) && (follow.is_empty() || !each.is_empty()) {
             return Err(yaml.error(format!("rule `{name}` extracts nothing; add `fields:` with a selector")));
         }
-        if fields.is_empty() {
+        let has_any_field = call.is_some() && fields.is_empty();
+        if fields.is_empty() && call.is_none() {
             forbid(yaml, &["when", "key"], "applies to items; add `fields:`")?;
         }
         let emits = yaml.flag_at("emit")?.unwrap_or(true);
@@ -225,7 +243,9 @@ impl Scope {
         }
         let known: Vec<&str> = fields.iter().filter(|field| field.emits).map(|field| &*field.name).collect();
         let field = |name: &str| {
-            known.contains(&name).then(|| name.to_owned()).ok_or_else(|| unknown("field", name, &known))
+            (has_any_field || known.contains(&name))
+                .then(|| name.to_owned())
+                .ok_or_else(|| unknown("field", name, &known))
         };
         let mut key: Vec<String> = Vec::new();
         for name in yaml.list_at("key")? {
@@ -237,9 +257,14 @@ impl Scope {
         let has_pages = yaml.get("paginate").is_some() || follow.iter().any(Link::is_cursor);
         let entries = yaml.get("each").or(yaml.list_at("follow")?.first()).filter(|_| has_pages);
         let rule = Rule {
+            call,
             reading: self.reading(yaml)?,
             keeps_failed,
-            expect: self.expect(yaml, if emits { &known } else { &[] }, has_pages)?,
+            expect: self.expect(
+                yaml,
+                (!has_any_field).then_some(if emits { &known } else { &[] }),
+                has_pages,
+            )?,
             unfiltered: entries.and_then(|entries| self.unfiltered(entries)),
             name,
             filter,
@@ -339,6 +364,18 @@ impl Scope {
     fn field(&self, name: &str, yaml: &Yaml, prefix: &str) -> Result<Field> {
         let path = format!("{prefix}{name}");
         let mut sources = self.sources(yaml, FIELD_KEYS)?;
+        if self.selects_by_name {
+            forbid(
+                yaml,
+                &["css", "xpath", "json-ld", "reply"],
+                "cannot select in a function's item; remove it",
+            )?;
+            if sources.is_empty() && yaml.get("template").or(yaml.get("carried")).is_none() {
+                let path = JsonPath::compile(&format!("$[{}]", serde_json::json!(name)));
+                let selector = Box::new(path.map_err(|cause| yaml.error(cause))?);
+                sources.push(Source { selector, regex: None, is_json_ld: false });
+            }
+        }
         let fields = self.fields(yaml, &format!("{path}."), &sources)?;
         let default = yaml.get("default").map(Yaml::json);
         let all = yaml.flag_at("all")?.unwrap_or(false);

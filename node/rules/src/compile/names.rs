@@ -92,11 +92,11 @@ pub(super) fn resolve(
     start: &mut [Start],
     follow_only: bool,
 ) -> Result<()> {
-    let Findings { warnings, rule_uses, carried, carried_uses, uses_all_carried, .. } = findings;
+    let Findings { warnings, rule_uses, carried, carried_uses, uses_all_carried, has_call, .. } = findings;
     let names: Vec<&str> = rules.iter().map(|rule| rule.name.as_str()).collect();
     check_uses(rule_uses, &names, |name| unknown("rule", name, &names))?;
     let carried: Vec<&str> = carried.iter().map(String::as_str).collect();
-    check_uses(carried_uses, &carried, |name| {
+    check_uses(if *has_call { &[] } else { carried_uses }, &carried, |name| {
         format!("`{name}` is neither a field here nor carried by any request; check it and the `carry` lists")
     })?;
     for rule in rules.iter_mut() {
@@ -113,10 +113,9 @@ pub(super) fn resolve(
     }
     // A request that carries nothing is the same as a link to its URL.
     for start in start.iter_mut() {
-        start
-            .plan
-            .carry
-            .retain(|name| *uses_all_carried || carried_uses.iter().any(|(used, _)| used == name));
+        start.plan.carry.retain(|name| {
+            *uses_all_carried || *has_call || carried_uses.iter().any(|(used, _)| used == name)
+        });
     }
     let runs_twice = |link: &Link| !follow_only && !link.plan.carry.is_empty() && link.plan.rules.is_empty();
     warnings.extend(rules.iter().filter(|rule| rule.follow.iter().any(runs_twice)).map(|rule| {
@@ -125,7 +124,7 @@ pub(super) fn resolve(
             rule.name
         )
     }));
-    if rules.iter().all(|rule| rule.is_named) {
+    if !*has_call && rules.iter().all(|rule| rule.is_named) {
         let is_lost = |link: &Link| link.plan.rules.is_empty() && !matches!(link.target, Target::Cursor(..));
         let lost = rules.iter().filter(|rule| rule.follow.iter().any(is_lost));
         warnings.extend(

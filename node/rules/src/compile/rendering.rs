@@ -8,6 +8,7 @@ use crate::select::Css;
 use crate::yaml::{Result, Yaml};
 
 const MAX_STEPS: usize = 50;
+const MAX_SLEEP: std::time::Duration = std::time::Duration::from_secs(60);
 const DEFAULT_REPEATS: u32 = 100;
 
 impl Scope {
@@ -19,6 +20,9 @@ impl Scope {
             return Err(rule.error(format!("the rule has over {MAX_STEPS} steps; remove some")));
         }
         let steps = steps.iter().map(step).collect::<Result<Vec<_>>>()?;
+        if steps.iter().any(|step| matches!(step, Step::Sleep(_))) {
+            self.needs_version_4();
+        }
         let needs_browser = !steps.is_empty() || !replies.is_empty();
         let checked = |yaml: &Yaml| match mode(yaml)? {
             RenderMode::Never if needs_browser => {
@@ -40,15 +44,21 @@ fn mode(yaml: &Yaml) -> Result<RenderMode> {
     }
 }
 
-fn step(yaml: &Yaml) -> Result<Step> {
+pub(crate) fn step(yaml: &Yaml) -> Result<Step> {
     let max = || {
         Ok(yaml.integer_at("max", 1..=10_000)?.and_then(|max| max.try_into().ok()).unwrap_or(DEFAULT_REPEATS))
     };
-    if let Some(css) = yaml.get("wait") {
+    let duration = |text: &str| {
+        humantime::parse_duration(text).map_err(|_| "expected a duration such as 10s".to_owned())
+    };
+    if let Some(time) = yaml.compile_at("sleep", duration)? {
+        yaml.check_keys(&["sleep"])?;
+        if time > MAX_SLEEP {
+            return Err(yaml.error("a step can sleep for at most a minute; `wait` for an element instead"));
+        }
+        Ok(Step::Sleep(time))
+    } else if let Some(css) = yaml.get("wait") {
         yaml.check_keys(&["wait", "timeout"])?;
-        let duration = |text: &str| {
-            humantime::parse_duration(text).map_err(|_| "expected a duration such as 10s".to_owned())
-        };
         Ok(Step::Wait { css: css.compile(selector)?, timeout: yaml.compile_at("timeout", duration)? })
     } else if let Some(css) = yaml.get("click") {
         yaml.check_keys(&["click", "text", "max"])?;
@@ -60,7 +70,7 @@ fn step(yaml: &Yaml) -> Result<Step> {
         }
         Ok(Step::Scroll { max: max()? })
     } else {
-        Err(yaml.error("a step is `wait`, `scroll` or `click`, such as `{wait: .price}`"))
+        Err(yaml.error("a step is `wait`, `sleep`, `scroll` or `click`, such as `{wait: .price}`"))
     }
 }
 

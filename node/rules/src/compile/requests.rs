@@ -86,11 +86,7 @@ impl Scope {
         let mut headers = self.members(yaml, "headers")?.unwrap_or_default();
         for (name, _) in &mut headers {
             name.make_ascii_lowercase();
-            let is_token = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
-            if name.is_empty()
-                || !is_token
-                || ["content-length", "transfer-encoding", "connection", "host"].contains(&&**name)
-            {
+            if !crate::request::is_settable_header(name) {
                 return Err(yaml.error(format!("the header `{name}` cannot be set; remove it")));
             }
         }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use ego_tree::NodeId;
 
-use super::tag;
+use super::{Content, ContentFormat, tag};
 use crate::document::{Document, Format, Node, Page, Storage};
 use crate::request::form::CssSelector;
 use crate::select::{Flow, Selector as _};
@@ -53,7 +53,24 @@ pub fn filter(
     for id in dropped {
         html.tree.get_mut(id).iter_mut().for_each(|node| node.detach());
     }
+    // Two matches must not run together where the text between them is dropped.
+    for node in included.iter().filter_map(|id| root.tree().get(*id)) {
+        if !node.ancestors().any(|ancestor| included.contains(&ancestor.id()))
+            && html.tree.get(node.id()).is_some_and(|kept| kept.parent().is_some())
+            && let Some(mut node) = html.tree.get_mut(node.id())
+        {
+            node.insert_after(scraper::Node::Text(scraper::node::Text { text: " ".into() }));
+        }
+    }
     Ok(Some(html.html()))
+}
+
+/// The page's HTML without scripts, styles and its head, and with absolute links. `None` for a page that is not HTML.
+pub fn cleaned(page: &Page<'_>) -> Option<String> {
+    let storage = Storage::default();
+    let document = Document::new(*page, &storage);
+    let whole = Content { format: ContentFormat::Html, main: false };
+    (document.format == Format::Html).then(|| super::of_page(&document, whole))
 }
 
 #[cfg(test)]
@@ -72,8 +89,8 @@ mod tests {
             list.split_whitespace().map(|it| CssSelector::parse(it).unwrap()).collect::<Vec<_>>()
         };
         for (include, exclude, expected) in [
-            ("p", "i", "<main><p>a</p></main>"),
-            ("nav li", "", "<nav>n</nav><main><ul><li>c</li></ul></main>"),
+            ("p", "i", "<main><p>a</p> </main>"),
+            ("nav li", "", "<nav>n</nav> <main><ul><li>c</li> </ul></main>"),
             ("", "main", "<nav>n</nav>loose"),
             ("table", "", ""),
         ] {

@@ -13,7 +13,7 @@ mod view;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::filter::filter;
+pub use self::filter::{cleaned, filter};
 pub(crate) use self::text::Gap;
 use self::view::View;
 use super::budget::MAX_OUTPUT;

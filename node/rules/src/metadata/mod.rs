@@ -44,6 +44,8 @@ pub struct Metadata {
     pub language: Option<&'static str>,
     pub opengraph: BTreeMap<String, String>,
     pub json_ld: Vec<Value>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
 }
 
 impl Metadata {
@@ -150,6 +152,15 @@ impl Metadata {
                 .filter_map(|(name, value)| Some((name.strip_prefix("og:")?.to_owned(), value.clone())))
                 .collect(),
             json_ld: blocks.iter().copied().cloned().collect(),
+            tags: tags
+                .iter()
+                // Frameworks keep a session's token in such a tag.
+                .filter(|(name, _)| {
+                    !name.starts_with("og:")
+                        && !["csrf", "xsrf", "token", "nonce"].iter().any(|it| name.contains(it))
+                })
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect(),
         }
     }
 }

@@ -112,7 +112,7 @@ pub(super) fn set(fields: &mut Vec<(String, String)>, name: &str, values: Vec<St
     fields.splice(at..at, values.into_iter().map(|value| (name.to_owned(), value)));
 }
 
-pub(super) fn encode(fields: &[(String, String)], encoding: &'static Encoding) -> String {
+pub(crate) fn encode(fields: &[(String, String)], encoding: &'static Encoding) -> String {
     let to_bytes: &dyn Fn(&str) -> Cow<'_, [u8]> = &|text| encoding.encode(text).0;
     form_urlencoded::Serializer::new(String::new())
         .encoding_override(Some(to_bytes))

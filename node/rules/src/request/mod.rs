@@ -166,7 +166,7 @@ impl Request {
         !Self { rules: Vec::new(), first: None, ..self.clone() }.is_plain()
     }
 
-    fn check_body(&self) -> Result<(), &'static str> {
+    pub(super) fn check_body(&self) -> Result<(), &'static str> {
         let bytes = self.body.as_ref().map_or(0, String::len);
         if self.form_page.is_empty() && bytes > MAX_BODY {
             return Err("the request's body is larger than 32 KiB");
@@ -255,9 +255,18 @@ impl Request {
         ]
     }
 
-    pub(super) fn carried(&self) -> Map<String, Value> {
+    /// The values that were carried to the page.
+    pub fn carried(&self) -> Map<String, Value> {
         serde_json::from_str(&self.carried).unwrap_or_default()
     }
+}
+
+/// Whether a rule may set the header with this name in lower case.
+pub(super) fn is_settable_header(name: &str) -> bool {
+    let is_token = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it));
+    !name.is_empty()
+        && is_token
+        && !["content-length", "transfer-encoding", "connection", "host"].contains(&name)
 }
 
 /// An encoded form has no brackets.

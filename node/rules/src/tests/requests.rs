@@ -66,7 +66,7 @@ fn a_value_stays_data_in_a_request() {
         ("url: '/p/{{ gone }}'", "is missing"),
         ("url: '/p/{{ up }}/x'", "would change"),
         ("url: /p, headers: {X: '{{ line }}'}", "control character"),
-        ("url: /p, form: {a: '{{ (s | trim) * 9000 }}'}", "32 KiB"),
+        ("url: /p, form: {a: '{{ \"-\" * 40000 }}'}", "32 KiB"),
         ("url: 'file:///{{ n }}'", "not an http"),
     ] {
         let said = requests(&format!("fields: {{{fields}}}, follow: {{{follow}}}"), page);

@@ -9,7 +9,7 @@ fn value(fields: &str, page: &str) -> Result<Value, String> {
     let (url, content_type) = ("https://shop.example/p/12".parse().unwrap(), ContentType::parse(HTML));
     let page = Page { url: &url, content_type: content_type.as_ref(), body: page.as_bytes() };
     let today = NaiveDate::from_ymd_opt(2027, 1, 2);
-    let visit = Visit { headers: None, request: &Default::default(), today, failure: None };
+    let visit = Visit { headers: None, request: &Default::default(), today, failure: None, answers: &[] };
     let item = extract_visit(&page, visit, Some(&rules), None, false).extraction.items.remove(0);
     item.errors.first().map_or_else(|| Ok(json!(item.data)["it"].clone()), |error| Err(error.message.clone()))
 }

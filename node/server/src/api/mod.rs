@@ -76,6 +76,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for every node to learn of a new member.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
+pub use self::results::ResultReader;
+
 /// State shared by the services.
 #[derive(Clone)]
 pub(crate) struct Api {

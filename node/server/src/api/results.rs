@@ -11,13 +11,13 @@ use dolomedes_netproto::wire::v1::{
     results_server::{Results, ResultsServer},
     rounds_server::Rounds as _,
 };
-use dolomedes_raft::command::QueueState;
+use dolomedes_raft::{cluster::ClusterNode, command::QueueState};
 use dolomedes_sink::part::Reader;
 use futures_util::future::join_all;
 use tonic::{Code, Request, Response, Status};
 
 use super::{
-    Api, failed,
+    Api, Security, failed,
     jobs::{no_job, queue_name, rounds::RoundService},
     records::RecordService,
 };
@@ -45,6 +45,25 @@ pub(super) fn service(api: Api, jobs: Arc<Jobs>) -> ResultsServer<ResultService>
 
 pub(super) fn gone_service(api: Api, jobs: Arc<Jobs>) -> GoneItemsServer<ResultService> {
     GoneItemsServer::new(ResultService(RecordService { api, jobs }))
+}
+
+/// Reads results for the node itself, which has no token.
+pub struct ResultReader(ResultService);
+
+impl ResultReader {
+    /// For the jobs of `node`.
+    pub fn new(node: Arc<ClusterNode>, security: Security, jobs: Arc<Jobs>) -> Self {
+        let wakes = Arc::new(super::queues::Wakes::new(0));
+        let api = Api { node, wakes, channels: Arc::default(), security, authority: None };
+        Self(ResultService(RecordService { api, jobs }))
+    }
+
+    /// The records of a job after `cursor`.
+    pub(crate) async fn pages(&self, name: &str, cursor: &str) -> Result<v1::ReadResultsReply, Status> {
+        let kind = v1::ResultKind::Pages.into();
+        let request = v1::ReadResultsRequest { name: name.to_owned(), kind, cursor: cursor.to_owned() };
+        Ok(self.0.read_results(Request::new(request)).await?.into_inner())
+    }
 }
 
 fn foreign(error: ForeignCursor) -> Status {

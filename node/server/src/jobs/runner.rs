@@ -69,6 +69,10 @@ impl Run {
             let checked = self.stop.run_until_cancelled(config.render.pool.check()).await;
             checked.transpose().context("this node leaves the job to the others")?;
         }
+        if info.state == QueueState::Running {
+            let checked = self.stop.run_until_cancelled(config.extract.check_handlers()).await;
+            checked.transpose().context("this node leaves the job to the others")?;
+        }
         let requester =
             Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, self.clock)?;
         let place = JobDirs {

@@ -72,6 +72,7 @@ pub(super) struct JobSummary {
     state: String,
     budget_reached: bool,
     seed: Option<String>,
+    max_pages: Option<u64>,
     counts: v1::JobCounts,
     open_breakers: Vec<v1::OpenBreaker>,
     problems: Vec<JobProblem>,
@@ -100,6 +101,9 @@ impl From<v1::Job> for JobSummary {
             name: job.name,
             budget_reached: job.budget_reached,
             seed: job.seeds.first().map(|seed| redact::url_and_query(seed)),
+            max_pages: serde_json::from_str::<serde_json::Value>(&job.options)
+                .ok()
+                .and_then(|it| it["max-pages"].as_u64()),
             counts: job.counts.unwrap_or_default(),
             open_breakers: job.open_breakers,
             problems: Vec::new(),

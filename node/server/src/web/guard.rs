@@ -5,7 +5,7 @@ use url::Host;
 
 const CROSS_SITE: &str = "cross-site request refused; no other web page may use this API";
 const CLEAR_TEXT: &str = "access tokens are not accepted in clear text beyond loopback; start the node with \
-                          --http-cert and --http-key, or open the dashboard at localhost through an SSH tunnel";
+                          --http-cert and --http-key (on a private network, --allow-http HOST serves programs), or open the dashboard at localhost through an SSH tunnel";
 const LOCAL_ONLY: &str = "this dashboard has no access tokens, so it works only at localhost; use an SSH tunnel \
                           from another machine";
 const FOREIGN_HOST: &str = "this endpoint listens on loopback; address it as localhost or by IP address";
@@ -16,6 +16,8 @@ pub(super) struct Transport {
     pub tls: bool,
     pub local_peer: bool,
     pub local_listener: bool,
+    /// Whether the operator allows plain HTTP under the host name of this request.
+    pub allows_clear_text: bool,
 }
 
 /// Checks a request to the API. `tokens`: the backend will ask for an access token.
@@ -51,7 +53,7 @@ pub(super) fn check_program(
     };
     match tokens {
         _ if local => Ok(()),
-        true if encrypted => Ok(()),
+        true if encrypted || transport.allows_clear_text => Ok(()),
         true => Err(CLEAR_TEXT),
         false => Err(LOCAL_ONLY),
     }
@@ -63,7 +65,7 @@ pub(super) fn check_public(transport: Transport, headers: &HeaderMap) -> Result<
     if foreign && transport.local_listener && !transport.tls { Err(FOREIGN_HOST) } else { Ok(()) }
 }
 
-fn host(headers: &HeaderMap) -> Option<Host> {
+pub(super) fn host(headers: &HeaderMap) -> Option<Host> {
     let text = String::from_utf8_lossy(headers.get("host")?.as_bytes());
     let parsed = text.parse::<Authority>().ok().and_then(|authority| Host::parse(authority.host()).ok());
     Some(parsed.unwrap_or_else(|| Host::Domain(text.into_owned())))
@@ -103,7 +105,7 @@ mod tests {
             for (name, value) in [("host", host), ("x-requested-with", "test")].into_iter().chain(header) {
                 headers.insert(name, value.parse().unwrap());
             }
-            let transport = Transport { tls, local_peer, local_listener: false };
+            let transport = Transport { tls, local_peer, local_listener: false, allows_clear_text: false };
             let passes = |tokens| check_api(transport, &headers, tokens).is_ok();
             assert_eq!((passes(false), passes(true)), allowed, "{transport:?} {headers:?}");
         }

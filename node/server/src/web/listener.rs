@@ -75,8 +75,10 @@ pub(super) async fn serve(socket: TcpListener, tls: Option<watch::Receiver<TlsAc
         let _ = stream.set_nodelay(true);
         let users = Arc::new(());
         let local_peer = peer.ip().to_canonical().is_loopback();
-        let transport =
-            (Transport { tls: tls.is_some(), local_peer, local_listener }, Activity(Arc::downgrade(&users)));
+        let transport = (
+            Transport { tls: tls.is_some(), local_peer, local_listener, allows_clear_text: false },
+            Activity(Arc::downgrade(&users)),
+        );
         let (acceptor, router) = (tls.as_ref().map(|tls| tls.borrow().clone()), router.clone());
         let connection = tokio::spawn(async move {
             let Some(acceptor) = acceptor else { return respond(stream, transport, router).await };
@@ -108,7 +110,7 @@ async fn announce_close(request: Request, next: Next) -> Response {
 }
 
 async fn respond(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     (transport, activity): (Transport, Activity),
     router: Router,
 ) {
@@ -117,7 +119,8 @@ async fn respond(
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)
         .max_buf_size(MAX_HEAD_BYTES)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
     if let Err(error) = connection.await {
         tracing::debug!(%error, "HTTP connection ended");
     }

@@ -6,6 +6,7 @@ mod embedded;
 mod guard;
 mod listener;
 mod merge;
+mod relay;
 mod rest;
 mod routes;
 mod tls;
@@ -26,6 +27,7 @@ use self::{backend::Backend, routes::App};
 pub use self::{
     cluster::ClusterBackend,
     embedded::CrawlBackend,
+    relay::relay,
     rest::{Api, ApiFlags},
 };
 

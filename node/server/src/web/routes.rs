@@ -27,7 +27,7 @@ use crate::health::STARTING;
 const API_TIMEOUT: Duration = Duration::from_secs(8);
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// Path, content type and content.
-const ASSETS: [(&str, &str, &str); 25] = [
+const ASSETS: [(&str, &str, &str); 27] = [
     ("/", "text/html; charset=utf-8", include_str!("assets/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
@@ -43,6 +43,8 @@ const ASSETS: [(&str, &str, &str); 25] = [
     ("/run/create.js", SCRIPT, include_str!("assets/run/create.js")),
     ("/run/download.js", SCRIPT, include_str!("assets/run/download.js")),
     ("/run/editor.js", SCRIPT, include_str!("assets/run/editor.js")),
+    ("/run/home.js", SCRIPT, include_str!("assets/run/home.js")),
+    ("/run/jobs.js", SCRIPT, include_str!("assets/run/jobs.js")),
     ("/run/items.js", SCRIPT, include_str!("assets/run/items.js")),
     ("/run/options.js", SCRIPT, include_str!("assets/run/options.js")),
     ("/run/record.js", SCRIPT, include_str!("assets/run/record.js")),

@@ -9,7 +9,7 @@ use dolomedes_raft::cluster::NodeConfig;
 use dolomedes_server::web::{self, ApiFlags, HttpArgs};
 
 use super::NodeArgs;
-use crate::cli::{Exit, Usage};
+use crate::cli::{Exit, Usage, handlers::HandlerArgs};
 
 #[derive(Args)]
 pub(in crate::cli) struct ServeArgs {
@@ -35,12 +35,30 @@ pub(in crate::cli) struct ServeArgs {
     api: ApiFlags,
     #[command(flatten)]
     browser: BrowserOptions,
+    #[command(flatten)]
+    handlers: HandlerArgs,
+}
+
+impl ServeArgs {
+    /// Where it listens, unless that is with TLS.
+    pub(in crate::cli) fn plain_address(&self) -> Option<&str> {
+        self.http_cert.is_none().then_some(&self.listen)
+    }
 }
 
 /// Runs the command.
 pub(in crate::cli) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
-    let ServeArgs { listen, data_dir, require_token, http_cert, http_key, cluster_listen, api, browser } =
-        args;
+    let ServeArgs {
+        listen,
+        data_dir,
+        require_token,
+        http_cert,
+        http_key,
+        cluster_listen,
+        api,
+        browser,
+        handlers,
+    } = args;
     let addresses = listen.to_socket_addrs().with_context(|| format!("--listen {listen}: cannot resolve it"));
     let is_local = addresses.map_err(Usage)?.all(|address| address.ip().is_loopback());
     let is_new = NodeConfig::load(&data_dir)?.is_none();
@@ -50,10 +68,11 @@ pub(in crate::cli) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
         data_dir,
         listen: cluster_listen.or_else(|| is_new.then(|| "127.0.0.1:0".to_owned())),
         http: HttpArgs::at(listen, http_cert, http_key),
-        without_tokens: is_local && !require_token,
+        without_tokens: is_local && !require_token && !api.allows_http(),
         job_policy: api.policy_flags(),
         api,
         browser,
+        handlers,
         ..NodeArgs::from_arg_matches(&defaults)?
     })
 }

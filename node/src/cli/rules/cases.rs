@@ -26,6 +26,8 @@ const SUFFIX: &str = ".case.json";
 
 #[derive(Args)]
 pub(super) struct TestArgs {
+    #[command(flatten)]
+    handlers: crate::cli::handlers::HandlerArgs,
     /// Rule file
     rules: PathBuf,
     /// Directory of saved pages, as `rules try --save` writes them
@@ -145,6 +147,8 @@ pub(super) async fn save(dir: &Path, input: Input, version: &Arc<RuleVersion>) -
 /// The flag says whether all cases passed.
 pub(super) async fn test(args: &TestArgs) -> anyhow::Result<(Report, bool)> {
     let version = Arc::new(RuleVersion::load(&args.rules).map_err(Usage)?);
+    args.handlers.install().map_err(Usage)?;
+    dolomedes_items::handlers::check(&version.rules).await.map_err(Usage)?;
     let cases = find(&args.dir).map_err(Usage)?;
     let (mut text, mut results, mut differing) = (String::new(), Vec::new(), 0);
     for (page, path) in &cases {

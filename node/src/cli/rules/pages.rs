@@ -115,7 +115,7 @@ impl Pages {
         let (renderer, rules) = (self.renderer.as_ref(), self.rules.as_ref());
         let single =
             Single { requester: &self.requester, renderer, mode: None, rules, round: 0, pause: self.delay };
-        let SinglePage { response, input, render, notes } = single.fetch(url, request).await?;
+        let SinglePage { response, input, render, notes, .. } = single.fetch(url, request).await?;
         ensure!(response.status.is_success(), "cannot fetch {}: {}", input.url, response.status);
         render.iter().for_each(|render| eprintln!("rendered {}: {}", input.url, serde_json::json!(render)));
         notes.iter().for_each(|note| eprintln!("warning: {note}"));

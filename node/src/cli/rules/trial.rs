@@ -20,7 +20,7 @@ use super::{
     Report, cases,
     pages::{Pages, RenderArgs},
 };
-use crate::cli::Usage;
+use crate::cli::{Usage, handlers::HandlerArgs};
 
 #[derive(Args)]
 pub(super) struct TryArgs {
@@ -54,6 +54,8 @@ pub(super) struct TryArgs {
     network: NetworkOptions,
     #[command(flatten)]
     render: RenderArgs,
+    #[command(flatten)]
+    handlers: HandlerArgs,
 }
 
 /// Applies the rules as a crawl would, but fetches no files and knows only the keys in `seen`.
@@ -172,6 +174,8 @@ fn first_request(args: &TryArgs, version: &RuleVersion) -> anyhow::Result<Reques
 
 pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     let version = Arc::new(RuleVersion::load_with(&args.rules, &args.arg).map_err(Usage)?);
+    args.handlers.install().map_err(Usage)?;
+    items::handlers::check(&version.rules).await.map_err(Usage)?;
     let network = resolve::network(&args.network).map_err(Usage)?;
     let today = dolomedes_options::clock::rfc3339_ms(dolomedes_options::clock::wall_ms())
         .get(..10)

@@ -52,7 +52,7 @@ fn the_packages_crawl_outside_the_checkout_needs_servers() {
     let (site, dist) = (Site::start(), tempfile::tempdir().unwrap());
     mini::serve(&site, "a.test", [("/", "<a href=/b>b</a>"), ("/b", "b")]);
     let mut package = Command::new("../deploy/package");
-    package.arg("--binaries").arg(binary().parent().unwrap()).arg("--out").arg(dist.path());
+    package.args(["--no-wheel", "--binaries"]).arg(binary().parent().unwrap()).arg("--out").arg(dist.path());
     // It compresses both binaries twice.
     Process::start(package).wait(3 * DEADLINE).expect_code(0);
     let mut check = Command::new("../deploy/check-package");

@@ -22,6 +22,8 @@ use crate::{
     },
 };
 
+const USUAL_SITEMAP: &str = "/sitemap.xml";
+
 static PLAIN: LazyLock<Request> = LazyLock::new(Request::default);
 
 /// A URL as the source of links: the job's rules, with the scope that the URL inherits from its seed.
@@ -108,14 +110,40 @@ impl<'a> Source<'a> {
     /// Whether a link from here to a canonical URL is in scope.
     pub(crate) fn scope(&self, url: &Url) -> Verdict {
         let scope = &self.rules.scope;
-        match scope.check_with(url, self.root_scope.as_ref()) {
+        let verdict = match scope.check_with(url, self.root_scope.as_ref()) {
             Verdict::Out(OutReason::Host | OutReason::Domain | OutReason::Prefix)
                 if self.rules.streamed_sites.covers(url) =>
             {
                 scope.check_with(url, Some(&SeedIndex::Any))
             }
             verdict => verdict,
-        }
+        };
+        let Some(path) = self.rules.reach.below_path.as_ref().filter(|_| verdict.is_in()) else {
+            return verdict;
+        };
+        // A seed that has moved takes the path with it.
+        let is_moved =
+            self.root.as_ref().is_some_and(|root| root.path() != "/" && prefix::is_below(url, root.path()));
+        if is_moved || prefix::is_below(url, path) { verdict } else { Verdict::Out(OutReason::Prefix) }
+    }
+
+    /// Whether `--external-links` lets a link from here leave the site. `is_redirect`: it is where this URL redirects.
+    pub(crate) fn may_leave_for(&self, url: &Url, is_redirect: bool) -> bool {
+        let is_foreign = |url| matches!(self.scope(url), Verdict::Out(OutReason::Host | OutReason::Domain));
+        self.rules.reach.has_external_links
+            && self.task.kind == TaskKind::Page
+            && !self.rules.scope.is_excluded(url)
+            && if is_redirect {
+                is_foreign(url) || is_foreign(self.url)
+            } else {
+                is_foreign(url) && !is_foreign(self.url)
+            }
+    }
+
+    /// Whether this is a sitemap that `--try-sitemap` has guessed, which names itself as its referrer.
+    pub(crate) fn is_guess(&self) -> bool {
+        self.task.kind == (TaskKind::Sitemap { nesting: 0 })
+            && self.task.referrer_url().is_some_and(|referrer| referrer.ends_with(USUAL_SITEMAP))
     }
 
     /// With `--fold-twins`, a canonical URL under the name that its site has in this crawl.
@@ -171,7 +199,7 @@ impl<'a> Source<'a> {
         is_asset: bool,
     ) -> Result<Url, Option<SkipReason>> {
         let rules = self.rules;
-        let cacheable = is_page && !is_asset && self.root.is_none();
+        let cacheable = is_page && !is_asset && self.root.is_none() && !rules.reach.has_external_links;
         // Further seeds may bring a link into scope.
         let sites = rules.streamed_sites.generation() << 8;
         let entry = |reason: SkipReason| known::entry(as_written, reason as u32 | sites);
@@ -191,6 +219,7 @@ impl<'a> Source<'a> {
             Verdict::Out(_) if is_asset && rules.scope.is_excluded(&url) => Some(SkipReason::Exclude),
             Verdict::Out(OutReason::Prefix | OutReason::NotIncluded) if is_asset => None,
             Verdict::Out(_) if is_asset => (!rules.is_on_assets_host(&url)).then_some(SkipReason::AssetsHost),
+            Verdict::Out(_) if self.may_leave_for(&url, false) => None,
             // A site may keep its sitemaps anywhere, under any name.
             Verdict::Out(reason) => is_page.then(|| skip_reason(reason)),
         };
@@ -222,10 +251,13 @@ impl<'a> Source<'a> {
         if is_known(as_written) {
             return LinkVerdict::Known(as_written);
         }
-        let url = match self.admit(link, as_written, kind == TaskKind::Page, is_asset) {
+        let mut url = match self.admit(link, as_written, kind == TaskKind::Page, is_asset) {
             Ok(url) => url,
             Err(reason) => return reason.map_or(LinkVerdict::Unusable, LinkVerdict::Skipped),
         };
+        if rules.reach.ignores_query && kind == TaskKind::Page && !is_asset {
+            url.set_query(None);
+        }
         let identity = rules.fingerprint(url.as_str());
         if identity != as_written && is_known(identity) {
             return LinkVerdict::Known(identity);
@@ -257,8 +289,12 @@ impl<'a> Source<'a> {
         LinkVerdict::New(message)
     }
 
-    /// The messages for the sitemaps named by the robots.txt of this URL's host.
-    pub(crate) fn robots_sitemaps(&self, sitemaps: Vec<Url>) -> Vec<NewMessage> {
+    /// The messages for the sitemaps named by the robots.txt of this URL's host, which `allows` URLs.
+    pub(crate) fn robots_sitemaps(
+        &self,
+        mut sitemaps: Vec<Url>,
+        allows: impl Fn(&Url) -> bool,
+    ) -> Vec<NewMessage> {
         let rules = self.rules;
         // A host that only stores one of our sitemaps has others that are not ours.
         if !rules.sitemaps
@@ -266,10 +302,18 @@ impl<'a> Source<'a> {
         {
             return Vec::new();
         }
-        let referrer = self
+        let mut referrer = self
             .root
             .as_ref()
             .map(|root| Task::referrer_of(&format!("{}/robots.txt", host_key(self.url)), Some(root)));
+        if sitemaps.is_empty()
+            && rules.reach.tries_sitemap
+            && let Some(usual) =
+                self.url.join(USUAL_SITEMAP).ok().filter(|usual| usual != self.url && allows(usual))
+        {
+            referrer = Some(Task::referrer_of(usual.as_str(), self.root.as_ref()));
+            sitemaps.push(usual);
+        }
         let to_message = |written: Url| {
             let url = self.fold(canonical::canonicalize(written.clone(), &rules.canonical).ok()?);
             let kind = TaskKind::Sitemap { nesting: 0 };

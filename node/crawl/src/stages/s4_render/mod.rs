@@ -142,6 +142,15 @@ impl Renderer {
         }
     }
 
+    /// One for a single page with steps of its own, or a screenshot.
+    pub(crate) fn with(&self, network: &NetworkConfig, steps: Vec<Step>, screenshot: bool) -> Self {
+        let mut config = self.config.clone();
+        config.steps = steps;
+        config.screenshot = screenshot;
+        config.images |= screenshot;
+        Self::new(config, network)
+    }
+
     pub(crate) fn for_crawl(config: &CrawlConfig, rules: &LinkRules) -> Self {
         Self {
             robots: (!rules.ignore_robots).then(Robots::default),
@@ -179,7 +188,8 @@ impl Renderer {
             return Ok(None);
         }
         let page = Page { url, content_type: content_type.as_ref(), body: &response.body };
-        let wanted = target.rules.map(|it| it.rules.rendering(&page, target.request)).unwrap_or_default();
+        let mut wanted = target.rules.map(|it| it.rules.rendering(&page, target.request)).unwrap_or_default();
+        wanted.steps.splice(..0, self.config.steps.iter().cloned());
         let mode = wanted.mode.or(target.mode).unwrap_or_else(|| self.config.mode(url));
         if mode == RenderMode::Never {
             return Ok(None);
@@ -272,7 +282,7 @@ impl Renderer {
             storage: &given,
             steps: &wanted.steps,
             needs_all_rows: wanted.replies.is_empty(),
-            timeout: self.config.timeout,
+            timeout: self.config.timeout + wanted.steps.iter().map(Step::sleep).sum::<Duration>(),
             max_chars: self.max_body.min(MAX_DOM_CHARS),
             screenshot: self.config.screenshot,
         };
@@ -395,6 +405,7 @@ impl Extracted {
             found.rules = xxh3_64_with_seed(name.as_bytes(), found.rules);
             found.missing += counts.missing_required + counts.empty;
         }
+        found.missing += u64::from(output.call_failure.is_some());
         found.data_hash = output.data_hash;
         found.requests = output.rest.follow.len() + output.requests.len();
         found

@@ -285,6 +285,7 @@ impl Extractor {
                     self.renders || !new.rules.renders(),
                     "they need a browser; start the crawl again, or submit a new job with them"
                 );
+                items::handlers::check_names(&new.rules)?;
                 if !new.rules.start().eq(old.rules.start()) {
                     let text = match self.watch.shard {
                         None => {

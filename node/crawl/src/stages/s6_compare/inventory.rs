@@ -36,14 +36,15 @@ impl Found {
         draft: &Draft,
     ) -> Self {
         let mut contents = Contents { rules_version: rules.id.clone(), ..Contents::default() };
-        for (((name, counts), filled), &left_out) in
-            output.rest.counts.iter().zip(&output.filled).zip(&output.left_out)
+        for ((((name, counts), filled), names), &left_out) in
+            output.rest.counts.iter().zip(&output.filled).zip(&output.field_names).zip(&output.left_out)
         {
             let mut rule = RuleContents {
                 name: name.clone(),
                 items: counts.items,
                 left_out,
                 filled: filled.clone(),
+                names: names.clone(),
                 ..RuleContents::default()
             };
             for item in output.held.iter().filter(|item| item.rule == *name) {

@@ -62,6 +62,9 @@ fn choose(article: &Element<'_>, overview: &Element<'_>, declared: Declared) -> 
     const MAX_SECTION: usize = 700;
     /// The same from which a page is believed that calls itself an article.
     const MIN_STORY: usize = 500;
+    if overview.text.all < MIN_ARTICLE && article.text.all > 0 && overview::in_cards(overview) == 0 {
+        return Choice::Article;
+    }
     let share = |part: usize| part as f64 / overview.text.all.max(1) as f64;
     let flow = article.longest_flow();
     let kept = share(article.text.all);

@@ -2,9 +2,10 @@
 
 import { h, patch } from "./dom.js";
 import { jobPage } from "./job.js";
-import { overviewPage } from "./overview.js";
+import { clusterPage, homePage } from "./overview.js";
 import { TOKEN, credentials } from "./run/api.js";
 import { READ_ONLY } from "./run/controls.js";
+import { listenToJobList } from "./run/jobs.js";
 import { parseRoute } from "./run/route.js";
 import { mount, tabs, viewOf } from "./run/views.js";
 import { badge, clock, empty, plural, sentence } from "./widgets.js";
@@ -77,7 +78,8 @@ function topBar(name, status) {
   return h(
     "header.top",
     h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "Home" }), h("span.wide", "Dolomedes")),
-    h("nav.clip", inCluster && [h("a", { href: "#/" }, "Cluster"), name && h("span", name)]),
+    h("nav.clip", inCluster && [h("a", { href: "#/" }, "Jobs"), name && h("span", name)]),
+    inCluster && h("a", { href: "#/cluster" }, "Cluster"),
     status && badge(status.tone, status.label),
     status && sessionStorage.getItem(TOKEN) && h("button", { "data-action": "signOut" }, "Sign out"),
   );
@@ -101,8 +103,8 @@ function signIn() {
     sessionStorage.getItem(TOKEN) && h("p.banner.bad", { role: "alert" }, sentence(overview.state.error)),
     h("button.primary", "Sign in"),
   );
-  const help = "The token stays in this tab. To create one, run:";
-  return dialog("Sign in", form, h("p.sub", help), h("code", "dolomedes cluster token create --role write"));
+  const help = "The token stays in this tab. To create one, run this with a node's data directory as DIR:";
+  return dialog("Sign in", form, h("p.sub", help), h("code", "dolomedes cluster token create --role write --data-dir DIR"));
 }
 
 function content(name, { data, error, status }) {
@@ -114,7 +116,8 @@ function content(name, { data, error, status }) {
   // `crawl` has no HTTP API, which the tabs and forms need.
   const hasApi = embedded === false;
   const slot = hasApi && viewOf(ui.route) && h("div.stack", { "data-slot": `visit-${ui.visits}` });
-  if (!name) return slot || overviewPage(data);
+  if (ui.route.isCluster && !name) return clusterPage(data);
+  if (!name) return ui.route.isNew ? slot : homePage(data, slot, update);
   const locked = read_only ? READ_ONLY : ui.busy ? "Working…" : error;
   return jobPage(data, { pointer: ui.pointer, locked, tabs: hasApi && tabs(ui.route), slot });
 }
@@ -212,6 +215,7 @@ document.addEventListener("pointermove", ({ target, clientX }) => {
   ui.pointer = pointer;
   update();
 });
+listenToJobList({ update, toast, refresh });
 document.addEventListener("visibilitychange", refresh);
 window.addEventListener("hashchange", () => {
   ui.route = parseRoute(location.hash);

@@ -4,8 +4,8 @@ import { chart } from "./chart.js";
 import { h } from "./dom.js";
 import { errorLink } from "./run/causes.js";
 import {
-  UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, duration, percent, plural, progress,
-  roughDuration, sentence, stateBadge, table,
+  UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, duration, finished, percent, plural,
+  progress, roughDuration, sentence, stateBadge, table,
 } from "./widgets.js";
 
 const CHARTS = [
@@ -23,8 +23,8 @@ function heading(job, button) {
     h("div", h("div.inline", h("h1.clip", job.name), stateBadge(job)), clipped(facts.filter(Boolean).join(" · "), "sub")),
     h(
       "div.progress",
-      h("small", `${count(counts.done + counts.dead)} of ${plural(counts.urls, "known URL")} finished`),
-      progress(counts),
+      h("small", finished(job).text),
+      progress(job),
     ),
     job.state === "paused" && button("resume", "Resume"),
     ["running", "failed"].includes(job.state) && button("pause", "Pause"),
@@ -68,7 +68,7 @@ function items(job) {
   return card("Recent items", table(job.items, [
     ["Rule", (item) => badge("violet", item.rule)],
     ["Item", (item) => [h("div.fields", Object.entries(item.fields).map(field)), clipped(item.url, "sub")], "grow"],
-  ], ["No recent items. Extract them with", h("code", "--rules FILE")]));
+  ], "No recent items. Only a job with rules has any"));
 }
 
 function deadLetters(job, button, hasLinks) {

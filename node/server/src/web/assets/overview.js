@@ -1,12 +1,8 @@
-// The cluster's page: jobs, nodes and Raft groups.
+// The home page, and the cluster's page with its nodes and Raft groups.
 
 import { h } from "./dom.js";
-import { errorLink } from "./run/causes.js";
-import {
-  UNKNOWN, backlog, badge, card, clipped, count, empty, percent, plural, progress, roughDuration, stateBadge, table,
-} from "./widgets.js";
-
-const STATE_ORDER = ["failed", "running", "paused", "finished", "cancelled"];
+import { jobList } from "./run/jobs.js";
+import { UNKNOWN, badge, card, clipped, count, roughDuration, table } from "./widgets.js";
 
 function totals({ nodes, groups }, jobs) {
   const tile = (title, value) => h("section.card.metric", h("h2", title), h("p", h("strong", value)));
@@ -17,26 +13,6 @@ function totals({ nodes, groups }, jobs) {
     tile("Groups available", share(groups, (group) => group.available)),
     tile("Jobs running", share(jobs, (job) => job.state === "running")),
     tile("Pages fetched", jobs ? count(jobs.reduce((sum, job) => sum + job.counts.pages, 0)) : UNKNOWN),
-  );
-}
-
-function jobTable(jobs) {
-  if (!jobs) return empty("Jobs cannot be listed while the cluster is unavailable.");
-  const link = (job) => h("a.clip", { href: `#/jobs/${job.name}` }, job.name);
-  const dead = ({ name, counts }) => (counts.dead ? h("a", { href: errorLink(name, "any") }, count(counts.dead)) : 0);
-  const done = ({ counts }) =>
-    h("div.inline", progress(counts), percent((counts.done + counts.dead) / (counts.urls || 1)));
-  return table(
-    jobs.toSorted((a, b) => STATE_ORDER.indexOf(a.state) - STATE_ORDER.indexOf(b.state)),
-    [
-      ["Job", (job) => [link(job), clipped(job.problems[0]?.text ?? job.seed, "sub")], "grow"],
-      ["State", stateBadge],
-      ["Known URLs finished", done, "wide"],
-      ["Pages", (job) => count(job.counts.pages), "num"],
-      ["Backlog", (job) => count(backlog(job.counts)), "num.wide"],
-      ["Dead letters", dead, "num.wide"],
-    ],
-    ["No jobs yet. Submit one:", h("code", "dolomedes job submit --name docs --seed https://example.com/")],
   );
 }
 
@@ -75,15 +51,18 @@ function groupTable({ nodes, groups }) {
   ], "Probing the groups…");
 }
 
-export function overviewPage({ health, jobs, read_only }) {
+export function homePage(overview, slot, update) {
   return [
-    h(
-      "div.title",
-      h("div", h("h1", "Cluster"), h("p.sub", `As seen from node ${health.answered_by}`)),
-      !read_only && h("a.button", { href: "#/new" }, "New job"),
-    ),
+    h("div.title", h("div", h("h1", "Scrape a page")), !overview.read_only && h("a.button", { href: "#/new" }, "New job")),
+    slot,
+    jobList(overview, update),
+  ];
+}
+
+export function clusterPage({ health, jobs }) {
+  return [
+    h("div.title", h("div", h("h1", "Cluster"), h("p.sub", `As seen from node ${health.answered_by}`))),
     totals(health, jobs),
-    card("Jobs", jobTable(jobs), jobs?.length > 0 && h("small", plural(jobs.length, "job"))),
     h("div.grid.two", card("Nodes", nodeTable(health)), card("Raft groups", groupTable(health))),
   ];
 }

@@ -59,7 +59,22 @@ export function bar(total, ...segments) {
   return h("svg.bar", { "aria-hidden": true }, rects);
 }
 
-export const progress = (counts) => bar(counts.urls, ["accent", counts.done], ["bad", counts.dead]);
+/** How far a job has come: towards its page limit if that is nearer than the end of its known URLs. */
+export function finished({ counts, max_pages, budget_reached }) {
+  const ended = counts.done + counts.dead;
+  const share = ended / (counts.urls || 1);
+  // The pages of a recrawl add up over its rounds.
+  const isLimited = max_pages && (budget_reached || counts.pages <= max_pages) && counts.pages / max_pages > share;
+  if (!isLimited) return { share, text: `${count(ended)} of ${plural(counts.urls, "known URL")} finished` };
+  const pages = Math.min(counts.pages, max_pages);
+  return { share: pages / max_pages, text: `${count(pages)} of at most ${plural(max_pages, "page")}` };
+}
+
+export function progress(job) {
+  const { share } = finished(job);
+  const dead = (share * job.counts.dead) / (job.counts.done + job.counts.dead || 1);
+  return bar(1, ["accent", share - dead], ["bad", dead]);
+}
 
 /** A column is [heading, cell of a row, classes]: "num" aligns right, "grow" fills, "wide" hides on phones. */
 export function table(rows, columns, whenEmpty) {

@@ -1,52 +1,88 @@
 //! Firecrawl's crawls and batches. Each is a job named after its id, with the wanted formats in a checkpoint.
 
-use std::time::Duration;
-
-use axum::{
-    Extension, Json,
-    extract::{Path, Query},
-};
+use axum::{Extension, Json, extract::Path};
 use dolomedes_crawl::config::resolve;
-use dolomedes_document::url::ScopeKind;
+use dolomedes_document::url::{Scope, ScopeKind};
 use dolomedes_netproto::wire::v1::{self, JobState};
-use dolomedes_options::{JobOptions, redact};
-use http::{StatusCode, Uri};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use tokio::time::Instant;
+use dolomedes_options::{JobOptions, redact, versions};
+use http::{HeaderMap, StatusCode, header};
+use serde_json::{Map, Value, json};
 
 use super::{
-    Call, RETRY_DELAY,
-    document::{Document, Formats, Record},
+    Call,
+    document::{Formats, Record, STILL_CHECKS_TLS},
     error::{Body, Checked, Error},
+    flags::Dialect,
     options::{Options, take_crawl},
+    progress::records,
     scrape::compute,
+    version_one,
     webhooks::Webhook,
 };
 use crate::jobs::{PREFIX, rules::Checkpoints as _};
 
-/// Begins the names of these jobs.
-const NAME_PREFIX: &str = "api-";
-/// How long a further page of an ended job waits for a node. Clients take its failure for the end of the results.
-const NODE_WAIT: Duration = Duration::from_secs(120);
+/// Began the names of these jobs in earlier releases.
+const FORMER_PREFIX: &str = "api-";
 const MAX_ERRORS: usize = 10_000;
 
-fn checkpoint(id: &str) -> String {
+pub(super) fn checkpoint(id: &str) -> String {
     format!("{PREFIX}{id}/formats")
 }
 
+/// In the form of version 4, which some clients insist on.
+pub(super) fn uuid(bits: u128) -> String {
+    let hex = format!("{:032x}", bits & !(0xf << 76 | 0b11 << 62) | 4 << 76 | 0b10 << 62);
+    [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+}
+
+pub(super) fn hashed_uuid(parts: &Value) -> String {
+    let hash = blake3::hash(parts.to_string().as_bytes());
+    uuid(u128::from_be_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default()))
+}
+
+fn is_id(name: &str) -> bool {
+    let is_uuid = name.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && name.bytes().all(|it| it == b'-' || it.is_ascii_hexdigit());
+    is_uuid || name.starts_with(FORMER_PREFIX)
+}
+
+/// A request that is repeated with its idempotency key gets the same one.
+pub(super) fn new_id(headers: &HeaderMap, body: &Map<String, Value>) -> Result<String, Error> {
+    let text = |name: &str| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
+    if let Some(key) = text("x-idempotency-key").or(text("idempotency-key")).filter(|key| !key.is_empty()) {
+        return Ok(hashed_uuid(&json!([key, text(header::AUTHORIZATION.as_str()), body])));
+    }
+    crate::keys::random().map(uuid).map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error))
+}
+
 impl Call {
+    /// The members of a request, under their names in version 2.
+    pub(super) fn options(&self, body: Map<String, Value>) -> Result<Options, Error> {
+        let mut options = Options(body);
+        if self.version == 1 {
+            version_one::rename_options(&mut options)?;
+        }
+        Ok(options)
+    }
+
+    /// Whether the cluster knows an option. One that the caller has not asked for must not fail during an upgrade.
+    fn has_option(&self, name: &str) -> bool {
+        versions::of(name).is_some_and(|since| since <= self.api.node.cluster_version())
+    }
+
     async fn start(
         &self,
-        route: &str,
+        id: String,
         seeds: Vec<String>,
-        options: JobOptions,
-        formats: &Formats,
+        mut options: JobOptions,
+        formats: Formats,
         webhook: Option<Webhook>,
     ) -> Result<Value, Error> {
-        let random =
-            crate::keys::random().map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
-        let id = format!("{NAME_PREFIX}{random:032x}");
+        if !self.has_option("render-step") {
+            options.rendering.render_step.retain(|step| step.get("sleep").is_none());
+        }
+        let formats = Formats { dialect: self.dialect(), ..formats };
+        let route = if formats.is_batch { "batch/scrape" } else { "crawl" };
         // The job comes first, so that a refused one leaves nothing behind.
         self.submit(&id, seeds, JobOptions { expire_after: self.api.expire_after.clone(), ..options })
             .await?;
@@ -54,10 +90,12 @@ impl Call {
         let request = v1::SetCheckpointRequest { name: checkpoint(&id), value, ..Default::default() };
         self.ask(request, async |api, request| api.checkpoints().set_checkpoint(request).await).await?;
         self.register(&id, webhook).await?;
-        Ok(json!({"success": true, "url": format!("{}/v2/{route}/{id}", self.origin), "id": id}))
+        Ok(
+            json!({"success": true, "url": format!("{}/v{}/{route}/{id}", self.origin, self.version), "id": id}),
+        )
     }
 
-    async fn formats(&self, id: &str) -> Result<Formats, Error> {
+    pub(super) async fn formats(&self, id: &str) -> Result<Formats, Error> {
         let stored = self.get(&checkpoint(id)).await?;
         serde_json::from_slice(&stored.value).map_err(|_| {
             Error::new(
@@ -68,17 +106,31 @@ impl Call {
     }
 }
 
-pub(super) async fn crawl(Extension(call): Extension<Call>, Body(body): Body) -> Result<Json<Value>, Error> {
-    let mut options = Options(body);
+pub(super) async fn crawl(
+    Extension(call): Extension<Call>,
+    headers: HeaderMap,
+    Body(body): Body,
+) -> Result<Json<Value>, Error> {
+    let id = new_id(&headers, &body)?;
+    let mut options = call.options(body)?;
     let (url, webhook) = (options.url()?, call.take_webhook(&mut options, "crawl")?);
     let page = call.page_options(Options(options.take("scrapeOptions")?.unwrap_or_default())).await?;
-    let mut job = page.for_job();
-    take_crawl(&mut options, &mut job, &call.api.defaults)?;
+    let mut job = page.for_job()?;
+    take_crawl(&mut options, &url, call.dialect(), &mut job, &call.api.defaults)?;
     options.finish()?;
-    call.start("crawl", vec![url.into()], job, &page.formats, webhook).await.map(Json)
+    job.try_sitemap = !job.no_sitemaps && job.max_depth != Some(0) && call.has_option("try-sitemap");
+    job.follow_moved_seeds = call.has_option("follow-moved-seeds");
+    let patterns = Scope::new(ScopeKind::Any, &[], &job.include, &job.exclude).map_err(Error::bad)?;
+    let hides_start = call.dialect() == Dialect::Firecrawl && !patterns.check(&url).is_in();
+    call.start(id, vec![url.into()], job, Formats { hides_start, ..page.formats }, webhook).await.map(Json)
 }
 
-pub(super) async fn batch(Extension(call): Extension<Call>, Body(body): Body) -> Result<Json<Value>, Error> {
+pub(super) async fn batch(
+    Extension(call): Extension<Call>,
+    headers: HeaderMap,
+    Body(body): Body,
+) -> Result<Json<Value>, Error> {
+    let id = new_id(&headers, &body)?;
     let mut options = Options(body);
     let (ignores_invalid, concurrency) =
         (options.take("ignoreInvalidURLs")?.unwrap_or(true), options.take("maxConcurrency")?);
@@ -101,116 +153,11 @@ pub(super) async fn batch(Extension(call): Extension<Call>, Body(body): Body) ->
         keep_tracking: true,
         scope: Some(ScopeKind::Any),
         concurrency,
-        ..page.for_job()
+        ..page.for_job()?
     };
-    let mut reply = call.start("batch/scrape", urls, job, &page.formats, webhook).await?;
+    let mut reply = call.start(id, urls, job, Formats { is_batch: true, ..page.formats }, webhook).await?;
     reply["invalidURLs"] = invalid.iter().map(|url| redact::url(url)).collect();
     Ok(Json(reply))
-}
-
-#[derive(Deserialize)]
-pub(super) struct Paging {
-    #[serde(default)]
-    cursor: String,
-}
-
-#[derive(Serialize)]
-pub(super) struct Progress {
-    success: bool,
-    status: &'static str,
-    completed: u64,
-    total: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<String>,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    warning: String,
-    #[serde(flatten)]
-    completeness: v1::ShortfallList,
-    data: Vec<Document>,
-}
-
-fn records(lines: &[v1::ResultLine]) -> Result<Vec<Record>, Error> {
-    let unreadable =
-        |error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a record is unreadable: {error}"));
-    lines.iter().map(|line| serde_json::from_slice(&line.json).map_err(unreadable)).collect()
-}
-
-pub(super) async fn status(
-    Extension(call): Extension<Call>,
-    Checked(Path(id)): Checked<Path<String>>,
-    Checked(Query(Paging { mut cursor })): Checked<Query<Paging>>,
-    uri: Uri,
-) -> Result<Json<Progress>, Error> {
-    let (job, formats) = (call.job(&id).await?, call.formats(&id).await?);
-    let has_ended = matches!(job.state(), JobState::Finished | JobState::Cancelled);
-    let (is_first, deadline) = (cursor.is_empty(), Instant::now() + NODE_WAIT);
-    let (reply, data) = loop {
-        let mut reply = call.results(&id, v1::ResultKind::Pages, &cursor).await?;
-        if has_ended && !is_first && !reply.is_final && !reply.has_more {
-            if Instant::now() > deadline {
-                return Err(Error::new(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    format!("{}; ask again", reply.problems.join("; ")),
-                ));
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-            continue;
-        }
-        let (lines, formats) = (std::mem::take(&mut reply.lines), formats.clone());
-        cursor = lines.last().map_or(cursor, |line| line.cursor.clone());
-        let data = compute(move || {
-            let pages = records(&lines)?
-                .into_iter()
-                .filter(|record| record.outcome == "fetched" && record.error.is_none());
-            Ok::<Vec<_>, Error>(pages.map(|record| Document::of_record(record, &formats)).collect())
-        });
-        let data = data.await??;
-        // Clients stop at an empty page.
-        if !data.is_empty() || !reply.has_more {
-            break (reply, data);
-        }
-    };
-    let counts = job.counts.unwrap_or_default();
-    let status = match job.state() {
-        JobState::Failed => "failed",
-        _ if !has_ended || !reply.is_final => "scraping",
-        JobState::Cancelled => "cancelled",
-        _ if counts.pages == 0 => "failed",
-        _ => "completed",
-    };
-    let mut warnings = reply.problems;
-    if job.budget_reached && counts.ready + counts.delayed > 0 {
-        warnings.push("the crawl stopped at its `limit`, and has found more URLs".into());
-    }
-    if let Some(cause) = call.failure(&job).await? {
-        warnings.push(format!("no node can run the job at present: {cause}"));
-    } else if counts.dead > 0 || status == "failed" {
-        warnings.push(format!("some URLs failed; see {}/errors", uri.path()));
-    }
-    if let Some(reason) = call.waiting(&job).await? {
-        warnings.push(format!("the job is waiting: {reason}"));
-    }
-    let completeness = call.shortfalls(&id).await;
-    if let Some(v1::Shortfall { count, kind, .. }) = completeness.shortfalls.first() {
-        warnings.push(format!("the result is incomplete ({count} {kind}); see `shortfalls`"));
-    }
-    let has_mode =
-        serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options.get("render").is_some());
-    if !has_mode && let Some(reason) = call.api.browser.reason_to_skip().await {
-        warnings.push(format!("pages are read without running their scripts: {reason}"));
-    }
-    let waiting = if has_ended { 0 } else { counts.ready + counts.delayed + counts.leased };
-    let next = reply.has_more.then(|| format!("{}{}?cursor={cursor}", call.origin, uri.path()));
-    Ok(Json(Progress {
-        success: true,
-        status,
-        completed: counts.pages,
-        total: counts.pages + waiting,
-        next,
-        warning: warnings.join(". "),
-        completeness,
-        data,
-    }))
 }
 
 pub(super) async fn errors(
@@ -218,6 +165,7 @@ pub(super) async fn errors(
     Checked(Path(id)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
     let (mut errors, mut blocked, mut cursor) = (Vec::new(), Vec::new(), String::new());
+    let skips_tls = call.formats(&id).await.is_ok_and(|formats| formats.skips_tls);
     let warnings = loop {
         let v1::ReadResultsReply { lines, has_more, problems, .. } =
             call.results(&id, v1::ResultKind::Pages, &cursor).await?;
@@ -229,7 +177,10 @@ pub(super) async fn errors(
             match error.or(unfollowed.map(|target| format!("redirects to {target}"))) {
                 Some(code) if code == "robots" => blocked.push(String::from(url)),
                 Some(code) => {
-                    let error = [code].into_iter().chain(notes).collect::<Vec<_>>().join(": ");
+                    let mut error = [code].into_iter().chain(notes).collect::<Vec<_>>().join(": ");
+                    if skips_tls && error.contains("certificate") {
+                        error += &format!("; {STILL_CHECKS_TLS}");
+                    }
                     errors.push(
                         json!({"id": trace_id, "timestamp": fetched_at, "url": url.as_str(), "error": error}),
                     );
@@ -264,9 +215,8 @@ pub(super) async fn cancel(
 }
 
 pub(super) async fn active(Extension(call): Extension<Call>) -> Result<Json<Value>, Error> {
-    let is_active = |job: &v1::Job| {
-        job.name.starts_with(NAME_PREFIX) && !matches!(job.state(), JobState::Finished | JobState::Cancelled)
-    };
+    let is_active =
+        |job: &v1::Job| is_id(&job.name) && !matches!(job.state(), JobState::Finished | JobState::Cancelled);
     let describe = |job: v1::Job| json!({"id": job.name, "teamId": "", "url": job.seeds.first().map(|seed| redact::url_and_query(seed)).unwrap_or_default()});
     let crawls: Value = call.all_jobs().await?.into_iter().filter(is_active).map(describe).collect();
     Ok(Json(json!({"success": true, "crawls": crawls})))

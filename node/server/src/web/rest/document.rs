@@ -9,6 +9,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json, value::RawValue};
 use url::Url;
 
+use super::flags::Dialect;
+
+pub(super) const STILL_CHECKS_TLS: &str = "certificates are checked despite `skipTlsVerification`";
+/// The keys of `metadata` that a page's own tags must not set.
+const OWN_KEYS: [&str; 7] = ["url", "title", "language", "error", "items", "render", "timezone"];
+
 /// The parts of a document that a caller wants. A crawl keeps it in a checkpoint.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -20,6 +26,12 @@ pub(super) struct Formats {
     pub main: bool,
     pub include: Vec<String>,
     pub exclude: Vec<String>,
+    /// The caller has asked not to check certificates, which are checked all the same.
+    pub skips_tls: bool,
+    pub dialect: Dialect,
+    /// Whether the start of a crawl is left out, because it does not match the crawl's patterns.
+    pub hides_start: bool,
+    pub is_batch: bool,
 }
 
 impl Formats {
@@ -42,7 +54,7 @@ impl Formats {
     }
 }
 
-#[derive(Default, Serialize)]
+#[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Document {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,13 +65,15 @@ pub(super) struct Document {
     raw_html: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     links: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub screenshot: Option<String>,
     /// Clients keep the keys in here that they do not know.
     metadata: Metadata,
     #[serde(skip_serializing_if = "String::is_empty")]
     warning: String,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Clone, Default, Serialize)]
 struct Metadata {
     #[serde(flatten)]
     members: Map<String, Value>,
@@ -80,7 +94,9 @@ pub(super) struct Record {
     pub notes: Vec<String>,
     pub links: dolomedes_sink::record::LinkCounts,
     pub redirect_to: Option<String>,
-    requested_url: Option<String>,
+    pub requested_url: Option<String>,
+    pub hops: u32,
+    referrer: Option<String>,
     status: Option<u16>,
     title: Option<String>,
     lang: Option<String>,
@@ -91,6 +107,27 @@ pub(super) struct Record {
     #[serde(default)]
     metadata: Value,
     content: Option<String>,
+}
+
+impl Record {
+    pub(super) fn parse(line: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(line)
+    }
+
+    /// Whether a job with these formats shows it as a document.
+    pub(super) fn is_document(&self, formats: &Formats) -> bool {
+        if formats.hides_start && self.referrer.is_none() {
+            return false;
+        }
+        match &self.error {
+            None => self.outcome == "fetched",
+            Some(code) => {
+                formats.dialect == Dialect::Firecrawl
+                    && self.outcome == "fetched"
+                    && code.starts_with("status_")
+            }
+        }
+    }
 }
 
 fn url<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Url, D::Error> {
@@ -168,6 +205,11 @@ impl Document {
         let mut document = Self::default();
         record.notes.iter().for_each(|note| document.warn(note));
         match record.content {
+            None if record.error.is_some() => {
+                document.markdown = formats.markdown.then(String::new);
+                let status = record.status.and_then(|status| http::StatusCode::from_u16(status).ok());
+                document.set("error", status.map(|status| status.to_string()));
+            }
             None => document.warn("this type of file has no content in these formats"),
             Some(markdown) if formats.is_only_markdown() => document.markdown = Some(markdown),
             Some(text) => {
@@ -243,8 +285,9 @@ impl Document {
         let mut html = |input, main| {
             self.extract(input, None, Some(Content { format: ContentFormat::Html, main }), false).rest.content
         };
+        let cleaned = (formats.html && !main).then(|| dolomedes_rules::cleaned(&shown.page())).flatten();
         (self.html, self.raw_html) = (
-            formats.html.then(|| html(shown, main)).flatten(),
+            cleaned.or_else(|| formats.html.then(|| html(shown, main)).flatten()),
             formats.raw_html.then(|| html(input, false)).flatten(),
         );
         self.markdown = output.rest.content;
@@ -265,6 +308,15 @@ impl Document {
         lang: Option<String>,
         metadata: &Value,
     ) {
+        for (name, value) in metadata["tags"].as_object().into_iter().flatten() {
+            // Clients turn our keys into snake case, which a tag must not imitate.
+            if !OWN_KEYS.contains(&name.as_str()) && (name.contains(':') || !name.contains('_')) {
+                self.set(name, value.clone());
+            }
+        }
+        for (name, value) in metadata["opengraph"].as_object().into_iter().flatten() {
+            self.set(&format!("og:{name}"), value.clone());
+        }
         self.set("url", url.as_str());
         self.set("statusCode", status);
         self.set("title", title);

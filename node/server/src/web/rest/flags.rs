@@ -16,6 +16,21 @@ use crate::jobs::{Policy, PolicyFlags};
 const DEFAULT_MAX_CRAWL_DELAY_MS: u64 = 60_000;
 const HEADING: &str = "HTTP API";
 
+/// Whose meaning an option has where ours differs from Firecrawl's.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Dialect {
+    #[default]
+    Dolomedes,
+    Firecrawl,
+}
+
+fn host_name(text: &str) -> Result<url::Host, &'static str> {
+    url::Host::parse(text).map_err(|_| "expected a host name without a port, such as `crawler`")
+}
+
 /// The flags of the HTTP API.
 #[derive(clap::Args, Clone, Default)]
 pub struct ApiFlags {
@@ -46,6 +61,12 @@ pub struct ApiFlags {
     /// Delete the API's crawls and batches this long after they have ended, such as 24h [default: never]
     #[arg(long, value_name = "DURATION", help_heading = HEADING)]
     pub(super) expire_after: Option<String>,
+    /// Whose meaning the options and results under /v2 have where the two differ [default: dolomedes]
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    pub(super) dialect: Option<Dialect>,
+    /// Accept tokens over plain HTTP from programs that call this host name; use it only on a private network (repeatable)
+    #[arg(long, value_name = "HOST", value_parser = host_name, help_heading = HEADING)]
+    pub(super) allow_http: Vec<url::Host>,
     /// The key that signs webhooks, which are refused without one; prefer the variable, since other users can read arguments
     #[arg(long, value_name = "TEXT", env = "DOLOMEDES_WEBHOOK_SECRET", hide_env_values = true, help_heading = HEADING)]
     pub(super) webhook_secret: Option<String>,
@@ -73,6 +94,8 @@ impl ApiFlags {
             proxy,
             resolve,
             expire_after,
+            dialect,
+            allow_http,
             webhook_secret: _,
         } = self;
         let flags = [
@@ -84,9 +107,16 @@ impl ApiFlags {
             ("--user-agent", user_agent.is_some()),
             ("--proxy", proxy.is_some()),
             ("--resolve", !resolve.is_empty()),
+            ("--dialect", dialect.is_some()),
+            ("--allow-http", !allow_http.is_empty()),
             ("--expire-after", expire_after.is_some()),
         ];
         flags.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
+    }
+
+    /// Whether callers beyond this machine are expected, who need tokens.
+    pub fn allows_http(&self) -> bool {
+        !self.allow_http.is_empty()
     }
 
     /// The job policy that allows these settings and nothing else.
@@ -109,6 +139,8 @@ impl ApiFlags {
             proxy,
             resolve,
             expire_after: _,
+            dialect: _,
+            allow_http: _,
             webhook_secret: _,
         } = self.clone();
         let mut options = JobOptions {

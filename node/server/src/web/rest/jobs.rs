@@ -8,7 +8,8 @@ use axum::{
     response::IntoResponse,
 };
 use dolomedes_netproto::wire::v1::{
-    self, explain_client::ExplainClient, shortfalls_client::ShortfallsClient, times_client::TimesClient,
+    self, explain_client::ExplainClient, rounds_client::RoundsClient, shortfalls_client::ShortfallsClient,
+    times_client::TimesClient,
 };
 use dolomedes_options::redact;
 use http::{StatusCode, header};
@@ -53,7 +54,7 @@ impl Call {
     }
 
     /// The times of the job `name`, or of all if that is empty. None are known while group 0 is unavailable.
-    async fn times(&self, name: &str) -> BTreeMap<String, v1::JobTimes> {
+    pub(super) async fn times(&self, name: &str) -> BTreeMap<String, v1::JobTimes> {
         let asked = self.ask(v1::ListTimesRequest { name: name.to_owned() }, async |api, request| {
             TimesClient::new(api.services.clone())
                 .max_decoding_message_size(MAX_RESULT_BYTES)
@@ -157,6 +158,21 @@ pub(super) async fn set_state(
     body.finish()?;
     call.set_state(&name, state).await?;
     Ok(Json(describe(call.job(&name).await?)))
+}
+
+pub(super) async fn refresh(
+    Extension(call): Extension<Call>,
+    Checked(Path(name)): Checked<Path<String>>,
+    // A web page cannot send its type.
+    Body(body): Body,
+) -> Result<Json<Value>, Error> {
+    Options(body).finish()?;
+    let reply = call
+        .ask(v1::RefreshJobRequest { name }, async |api, request| {
+            RoundsClient::new(api.services.clone()).refresh_job(request).await
+        })
+        .await?;
+    Ok(Json(json!({"started": reply.started})))
 }
 
 pub(super) async fn delete(

@@ -8,7 +8,7 @@ use dolomedes_document::{
     sitemap::{self, SitemapFormat, SitemapLimits},
     url::{CanonicalRules, registrable_domain, route::page_url},
 };
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use url::Url;
 
@@ -16,7 +16,7 @@ use super::{
     Call,
     document::Outline,
     error::{Body, Error},
-    options::Options,
+    flags::Dialect,
     scrape::{compute, deadline},
 };
 
@@ -67,7 +67,7 @@ impl Links {
 
 pub(super) async fn map(Extension(call): Extension<Call>, Body(body): Body) -> Result<Json<Value>, Error> {
     call.require_write().await?;
-    let mut options = Options(body);
+    let mut options = call.options(body)?;
     let (url, deadline) = (options.url()?, deadline(options.take("timeout")?)?);
     let (reads_page, reads_sitemaps) = match options.take::<String>("sitemap")?.as_deref() {
         None | Some("include") => (true, true),
@@ -78,7 +78,7 @@ pub(super) async fn map(Extension(call): Extension<Call>, Body(body): Body) -> R
     let mut links = Links {
         site: url.clone(),
         has_subdomains: options.take("includeSubdomains")?.unwrap_or(true),
-        keeps_query: !options.flag("ignoreQueryParameters")?,
+        keeps_query: !options.take("ignoreQueryParameters")?.unwrap_or(call.dialect() == Dialect::Firecrawl),
         search: options
             .take::<String>("search")?
             .unwrap_or_default()
@@ -94,8 +94,7 @@ pub(super) async fn map(Extension(call): Extension<Call>, Body(body): Body) -> R
         return Err(Error::bad(format!("`limit` must be 1 to {MAX_LIMIT}")));
     }
     options.finish()?;
-    let fetch =
-        |url| call.fetch(Scrape { url, headers: HeaderMap::new(), rules: None, mode: None, deadline });
+    let fetch = |url| call.fetch(Scrape::new(url, deadline));
     let successful = |page: SinglePage| match page.response.status {
         status if status.is_success() => Ok(page),
         status => {
@@ -176,5 +175,8 @@ pub(super) async fn map(Extension(call): Extension<Call>, Body(body): Body) -> R
     }
     warnings.extend(links.is_cut.then(|| "there are more URLs than `limit`".to_owned()));
     let warning = (!warnings.is_empty()).then(|| warnings.join(". "));
+    if call.version == 1 {
+        links.list.iter_mut().for_each(|link| *link = link["url"].take());
+    }
     Ok(Json(json!({"success": true, "links": links.list, "warning": warning})))
 }

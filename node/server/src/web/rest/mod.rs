@@ -1,4 +1,4 @@
-//! The HTTP API for programs: a subset of Firecrawl's under `/v2`, and our own under `/v1`. Like the dashboard, it calls the node's
+//! The HTTP API for programs: a subset of Firecrawl's under `/v2` and `/v1`, our own under `/v1/jobs`, and MCP. Like the dashboard, it calls the node's
 //! gRPC services in process with the caller's token.
 
 mod browser;
@@ -8,12 +8,17 @@ mod error;
 mod flags;
 mod jobs;
 mod map;
+mod mcp;
 mod operations;
 mod options;
+mod progress;
 mod results;
 mod rules;
 mod schemas;
 mod scrape;
+mod team;
+mod version_one;
+mod watch;
 pub(super) mod webhooks;
 
 use std::{sync::Arc, time::Duration};
@@ -39,7 +44,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, service::Routes};
 
 pub use self::flags::ApiFlags;
-use self::{browser::Browser, error::Error};
+use self::{browser::Browser, error::Error, flags::Dialect};
 use super::{
     backend::Caller,
     guard::{self, Transport},
@@ -47,7 +52,7 @@ use super::{
     routes::App,
 };
 use crate::{
-    api::{MAX_RESULT_BYTES, Role},
+    api::{MAX_RESULT_BYTES, ResultReader, Role},
     jobs::Policy,
 };
 
@@ -63,8 +68,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The state of the API on a node.
 pub struct Api {
     services: Routes,
-    /// The number of this node.
-    node: u64,
+    node: Arc<ClusterNode>,
+    dialect: Dialect,
+    /// See `--allow-http`.
+    clear_text_hosts: Vec<url::Host>,
     /// What the operator has set for all requests.
     defaults: JobOptions,
     /// For crawls and batches, which nobody knows by name.
@@ -74,6 +81,7 @@ pub struct Api {
     scraper: Scraper,
     browser: Browser,
     requests: Arc<Semaphore>,
+    watchers: Arc<Semaphore>,
     /// Bounds their memory.
     downloads: Semaphore,
     /// Sends them for as long as the API exists, if it has a secret.
@@ -87,6 +95,7 @@ impl Api {
         flags: &ApiFlags,
         node_policy: &Policy,
         node: &Arc<ClusterNode>,
+        reader: ResultReader,
         clock: Clock,
     ) -> anyhow::Result<Self> {
         let has_browser = node_policy.browsers.find().is_ok();
@@ -96,7 +105,7 @@ impl Api {
             let requester = Requester::new(&config.network, false, 0, clock)?;
             let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
             anyhow::Ok(AbortOnDropHandle::new(tokio::spawn(
-                webhooks::Sender { node: node.clone(), requester, key }.run(),
+                webhooks::Sender { node: node.clone(), reader, requester, key }.run(),
             )))
         };
         Ok(Self {
@@ -107,7 +116,10 @@ impl Api {
                 .map(send)
                 .transpose()?,
             downloads: Semaphore::new(1),
-            node: node.number(),
+            watchers: Arc::new(Semaphore::new(watch::MAX_WATCHERS)),
+            node: node.clone(),
+            dialect: flags.dialect.unwrap_or_default(),
+            clear_text_hosts: flags.allow_http.clone(),
             services: services.prepare(),
             scraper: Scraper::new(
                 &config,
@@ -134,11 +146,18 @@ struct Call {
     caller: Caller,
     /// Such as `http://127.0.0.1:3002`, as the client has addressed us.
     origin: String,
+    /// 1 for Firecrawl's routes under `/v1`, and otherwise 2.
+    version: u8,
     /// Held until the last clone is gone, which for a stream is its end.
-    _slot: Arc<(tokio::sync::OwnedSemaphorePermit, super::listener::Busy)>,
+    _slot: Arc<(tokio::sync::OwnedSemaphorePermit, Option<super::listener::Busy>)>,
 }
 
 impl Call {
+    /// Version 1 has never had another meaning than Firecrawl's.
+    fn dialect(&self) -> Dialect {
+        if self.version == 1 { Dialect::Firecrawl } else { self.api.dialect }
+    }
+
     /// Makes an idempotent gRPC call, and repeats it during a failover.
     async fn ask<Q: Clone, T, F>(
         &self,
@@ -229,7 +248,7 @@ impl Call {
         if job.state() != v1::JobState::Failed {
             return Ok(None);
         }
-        let request = v1::JobOnNodeRequest { name: job.name.clone(), node: self.api.node, lines: 0 };
+        let request = v1::JobOnNodeRequest { name: job.name.clone(), node: self.api.node.number(), lines: 0 };
         Ok(Some(self.ask(request, async |api, request| api.jobs().job_on_node(request).await).await?.trouble))
     }
 
@@ -238,7 +257,7 @@ impl Call {
         if job.state() != v1::JobState::Running {
             return Ok(None);
         }
-        let request = v1::JobOnNodeRequest { name: job.name.clone(), node: self.api.node, lines: 0 };
+        let request = v1::JobOnNodeRequest { name: job.name.clone(), node: self.api.node.number(), lines: 0 };
         let reason = self.ask(request, async |api, request| {
             let reply = api.jobs().job_on_node(request).await?;
             let reason = reply.metadata().get(crate::jobs::WAITING).and_then(|reason| reason.to_str().ok());
@@ -271,12 +290,13 @@ pub(super) fn router(app: Arc<App>) -> Router<Arc<App>> {
     };
     let unknown = async |uri: http::Uri| {
         let text = format!(
-            "{} is not supported; this server has scrape, map, crawl and batch/scrape under /v2, and jobs under /v1",
+            "{} is not supported; this server has scrape, map, crawl and batch/scrape under /v2 and /v1, and /v1/jobs",
             uri.path()
         );
         Error::new(StatusCode::NOT_FOUND, text)
     };
     router
+        .route("/mcp", axum::routing::any(mcp::serve))
         .route_layer(from_fn_with_state(app, admit))
         .method_not_allowed_fallback(wrong_method)
         .route("/v1/openapi.json", get(async || axum::Json(operations::document())))
@@ -292,8 +312,10 @@ async fn admit(
     mut request: Request,
     next: Next,
 ) -> Result<Response, Error> {
+    watch::take_token(request.headers_mut());
     match begin(&app, transport, &activity, request.headers()).await {
-        Ok(call) => {
+        Ok(mut call) => {
+            call.version = if request.uri().path().starts_with("/v1/") { 1 } else { 2 };
             request.extensions_mut().insert(call.clone());
             Ok(next.run(request).await)
         }
@@ -319,6 +341,9 @@ async fn begin(
         tokio::time::sleep(RETRY_DELAY).await;
     }
     let backend = app.backend()?;
+    let is_allowed =
+        |api: &Arc<Api>| guard::host(headers).is_some_and(|host| api.clear_text_hosts.contains(&host));
+    let transport = Transport { allows_clear_text: app.api.get().is_some_and(is_allowed), ..transport };
     guard::check_program(transport, headers, backend.needs_token()).map_err(Status::permission_denied)?;
     let api = app
         .api
@@ -332,8 +357,13 @@ async fn begin(
     let is_https = transport.tls || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
     let host = headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
     let origin = format!("{}://{host}", if is_https { "https" } else { "http" });
-    let call =
-        Call { api, caller: backend.caller(headers), origin, _slot: Arc::new((permit, activity.busy())) };
+    let call = Call {
+        api,
+        caller: backend.caller(headers),
+        origin,
+        version: 2,
+        _slot: Arc::new((permit, Some(activity.busy()))),
+    };
     if backend.needs_token() {
         // Before a stranger's body is read.
         call.ask(v1::HealthRequest {}, async |api, request| {

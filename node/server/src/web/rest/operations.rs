@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::routing::{MethodRouter, delete, get, patch, post, put};
 use serde_json::{Map, Value, json};
 
-use super::{crawls, jobs, map, results, rules, schemas, scrape};
+use super::{crawls, jobs, map, progress, results, rules, schemas, scrape, team};
 use crate::web::routes::App;
 
 pub(super) struct Operation {
@@ -39,11 +39,8 @@ pub(super) fn all() -> Vec<Operation> {
     let lines = || json!({"application/x-ndjson": {}});
     let files = json!({"application/x-ndjson": {}, "text/csv": {}, "application/vnd.apache.parquet": {}});
     let mut all = vec![
-        operation!(post "/v2/scrape" => scrape::scrape, "Fetch one page", Some(scrape_request()), with(json!({"data": named("Document")}))),
-        operation!(post "/v2/map" => map::map, "List a site's URLs", Some(map_request()), with(json!({"links": list(reply(json!({"url": text()})))}))),
-        operation!(post "/v2/crawl" => crawls::crawl, "Start a crawl", Some(crawl_request()), of("Started")),
-        operation!(post "/v2/batch/scrape" => crawls::batch, "Start fetching a list of pages", Some(batch_request()), of("Started")),
-        operation!(get "/v2/crawl/active" => crawls::active, "List running crawls", None, with(json!({"crawls": list(reply(json!({"id": text(), "url": text()})))}))),
+        operation!(post "/v1/rules/draft" => rules::draft, "Draft rules for a page", Some(draft_request()), with(json!({"text": text()}))),
+        operation!(post "/v1/jobs/{name}/refresh" => jobs::refresh, "Start a new round", Some(request(json!({}), &[])), with(json!({"started": flag()}))),
         operation!(get "/v1/jobs" => jobs::list, "List jobs", None, with(json!({"jobs": list(named("Job"))}))),
         operation!(get "/v1/jobs/{name}" => jobs::show, "Show a job", None, of("Job")),
         operation!(put "/v1/jobs/{name}" => jobs::submit, "Submit a job", Some(job_request()), of("Job")),
@@ -58,12 +55,26 @@ pub(super) fn all() -> Vec<Operation> {
         operation!(get "/v1/jobs/{name}/download" => results::download, "Download records or items", Some(download_query()), files.clone()),
         operation!(get "/v1/jobs/{name}/current" => results::current::download, "Download the current items", Some(current_query()), files),
     ];
-    for path in ["/v2/crawl/{id}", "/v2/batch/scrape/{id}"] {
+    for (version, link) in [("/v2", reply(json!({"url": text()}))), ("/v1", text())] {
+        let at = |path: &str| format!("{version}{path}");
         all.extend([
-            operation!(get path => crawls::status, "Read its status and pages", Some(request(json!({"cursor": text()}), &[])), of("Progress")),
-            operation!(delete path => crawls::cancel, "Cancel it", None, with(json!({"status": one_of(&["cancelled"])}))),
-            operation!(get format!("{path}/errors") => crawls::errors, "List its URLs without a page", None, of("Failures")),
+            operation!(post at("/scrape") => scrape::scrape, "Fetch one page", Some(scrape_request()), with(json!({"data": named("Document")}))),
+            operation!(post at("/map") => map::map, "List a site's URLs", Some(map_request()), with(json!({"links": list(link)}))),
+            operation!(post at("/crawl") => crawls::crawl, "Start a crawl", Some(crawl_request()), of("Started")),
+            operation!(post at("/batch/scrape") => crawls::batch, "Start fetching a list of pages", Some(batch_request()), of("Started")),
+            operation!(get at("/crawl/active") => crawls::active, "List running crawls", None, with(json!({"crawls": list(reply(json!({"id": text(), "url": text()})))}))),
+            operation!(get at("/team/credit-usage") => team::usage, "Test a key", None, with(json!({}))),
+            operation!(get at("/team/token-usage") => team::usage, "Test a key", None, with(json!({}))),
+            operation!(get at("/team/queue-status") => team::queue, "Count the URLs of running jobs", None, with(json!({}))),
+            operation!(get at("/concurrency-check") => team::concurrency, "Count the requests in progress", None, with(json!({}))),
         ]);
+        for path in [at("/crawl/{id}"), at("/batch/scrape/{id}")] {
+            all.extend([
+                operation!(get path.clone() => progress::status, "Read its status and pages", Some(request(json!({"cursor": text()}), &[])), of("Progress")),
+                operation!(delete path.clone() => crawls::cancel, "Cancel it", None, with(json!({"status": one_of(&["cancelled"])}))),
+                operation!(get format!("{path}/errors") => crawls::errors, "List its URLs without a page", None, of("Failures")),
+            ]);
+        }
     }
     all
 }

@@ -2,20 +2,22 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dolomedes_crawl::config::resolve;
+use dolomedes_crawl::config::{RenderConfig, resolve};
 use dolomedes_document::url::{Scope, ScopeKind};
 use dolomedes_items::RuleVersion;
 use dolomedes_options::{JobOptions, redact};
 use dolomedes_rules::{ContentFormat, RenderMode};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use url::Url;
 
-use super::{document::Formats, error::Error};
+use super::{document::Formats, error::Error, flags::Dialect};
 
 /// Clients send these unasked. They name the client, or allow a cache or a clean-up that a result may lack.
-const HINTS: [&str; 7] = [
+const HINTS: [&str; 9] = [
+    "ignoreCache",
+    "fastMode",
     "origin",
     "integration",
     "maxAge",
@@ -24,7 +26,10 @@ const HINTS: [&str; 7] = [
     "removeBase64Images",
     "deduplicateSimilarURLs",
 ];
+const MAX_WAIT_MS: u64 = 60_000;
 const DEFAULT_LIMIT: u64 = 10_000;
+/// Rules with which a crawl follows no link, but reads the sitemaps.
+const SITEMAP_ONLY: &str = "{follow-only: true, sitemaps: true, rules: [{name: page, emit: false, fields: {url: {template: '{{ url }}'}}}]}";
 const MAX_TAGS: usize = 100;
 /// The fetcher sets these.
 const OWN_HEADERS: [&str; 5] =
@@ -61,9 +66,7 @@ impl Options {
 
     /// Refuses the remaining members, unless they are turned off.
     pub(super) fn finish(self) -> Result<(), Error> {
-        let is_off =
-            |value: &Value| value.is_null() || *value == false || value.as_array().is_some_and(Vec::is_empty);
-        let left = self.0.iter().filter(|(key, value)| !HINTS.contains(&key.as_str()) && !is_off(value));
+        let left = self.0.iter().filter(|(key, value)| !changes_nothing(key, value));
         let names: Vec<String> =
             left.take(10).map(|(key, _)| format!("`{}`", redact::excerpt(key))).collect();
         match names.is_empty() {
@@ -75,6 +78,38 @@ impl Options {
     }
 }
 
+/// Whether an option that nothing has read is off, or asks for what happens anyway.
+fn changes_nothing(key: &str, value: &Value) -> bool {
+    let is_pdf = |parser: &Value| *parser == "pdf" || *parser == json!({"type": "pdf"});
+    match (key, value) {
+        (_, Value::Null | Value::Bool(false)) | ("parsePDF", Value::Bool(true)) => true,
+        ("proxy", Value::String(kind)) => kind == "auto" || kind == "basic",
+        ("parsers", Value::Array(parsers)) => parsers.iter().all(is_pdf),
+        (_, Value::String(text)) if text.is_empty() => true,
+        (_, Value::Array(values)) if values.is_empty() => true,
+        (_, Value::Object(members)) if members.is_empty() => true,
+        _ => HINTS.contains(&key),
+    }
+}
+
+/// The step of a rule file that does what one of Firecrawl's `actions` does.
+fn step_of(action: &Value) -> Result<Value, Error> {
+    let selector = action["selector"].as_str();
+    Ok(match (action["type"].as_str().unwrap_or_default(), selector) {
+        ("wait", Some(css)) => json!({"wait": css}),
+        ("wait", None) => json!({"sleep": format!("{}ms", action["milliseconds"].as_u64().unwrap_or(0))}),
+        ("click", Some(css)) if action["all"] == true => json!({"click": css}),
+        ("click", Some(css)) => json!({"click": css, "max": 1}),
+        ("scroll", None) if action["direction"] != "up" => json!({"scroll": "end", "max": 1}),
+        (kind, _) => {
+            return Err(Error::bad(format!(
+                "this `{}` in `actions` is not supported; use wait, click with a selector, or scroll down the whole page",
+                redact::excerpt(kind)
+            )));
+        }
+    })
+}
+
 /// What is wanted of each page.
 pub(super) struct PageOptions {
     pub formats: Formats,
@@ -82,6 +117,9 @@ pub(super) struct PageOptions {
     pub timeout_ms: Option<u64>,
     pub mode: Option<RenderMode>,
     pub rules: Option<Arc<RuleVersion>>,
+    /// In the syntax of a rule file.
+    pub steps: Vec<Value>,
+    pub screenshot: bool,
 }
 
 impl PageOptions {
@@ -94,16 +132,19 @@ impl PageOptions {
         };
         let named: Vec<Value> = options.take("formats")?.unwrap_or_default();
         formats.markdown = named.is_empty();
+        formats.skips_tls = options.flag("skipTlsVerification")?;
+        let mut screenshot = false;
         for format in &named {
             match format.as_str().or(format["type"].as_str()).unwrap_or_default() {
                 "markdown" => formats.markdown = true,
                 "html" => formats.html = true,
                 "rawHtml" => formats.raw_html = true,
                 "links" => formats.links = true,
+                "screenshot" | "screenshot@fullPage" => screenshot = true,
                 other => {
                     let name = redact::excerpt(other);
                     return Err(Error::bad(format!(
-                        "the format `{name}` is not supported; use markdown, html, rawHtml or links"
+                        "the format `{name}` is not supported; use markdown, html, rawHtml, links or screenshot"
                     )));
                 }
             }
@@ -130,9 +171,26 @@ impl PageOptions {
             .map(RuleVersion::parse)
             .transpose()
             .map_err(|error| Error::bad(format!("in `rules`: {error:#}")))?;
-        let waits = options.take::<u64>("waitFor")?.is_some_and(|ms| ms > 0);
-        let mode = options.take("render")?.or(waits.then_some(RenderMode::Always));
-        Ok(Self { formats, headers, timeout_ms: options.take("timeout")?, mode, rules: rules.map(Arc::new) })
+        let mut steps = Vec::new();
+        if let Some(ms) = options.take::<u64>("waitFor")?.filter(|ms| *ms > 0) {
+            // Any longer time has always been accepted.
+            steps.push(json!({"sleep": format!("{}ms", ms.min(MAX_WAIT_MS))}));
+        }
+        let actions: Vec<Value> = options.take("actions")?.unwrap_or_default();
+        for action in &actions {
+            steps.push(step_of(action)?);
+        }
+        RenderConfig::parse_steps(&steps).map_err(|error| Error::bad(format!("in `actions`: {error:#}")))?;
+        let mut mode = options.take("render")?;
+        if mode == Some(RenderMode::Never) && actions.is_empty() && !screenshot {
+            steps.clear();
+        } else if screenshot || !actions.is_empty() {
+            mode = Some(RenderMode::Always);
+        } else if !steps.is_empty() {
+            mode = mode.or(Some(RenderMode::Always));
+        }
+        let timeout_ms = options.take("timeout")?;
+        Ok(Self { formats, headers, timeout_ms, mode, rules: rules.map(Arc::new), steps, screenshot })
     }
 
     pub(super) fn needs_browser(&self) -> bool {
@@ -140,7 +198,12 @@ impl PageOptions {
     }
 
     /// The options of a job whose records can be turned into these formats.
-    pub(super) fn for_job(&self) -> JobOptions {
+    pub(super) fn for_job(&self) -> Result<JobOptions, Error> {
+        if self.screenshot {
+            return Err(Error::bad(
+                "the format `screenshot` works only in a scrape; a job under /v1/jobs has the option `screenshot`",
+            ));
+        }
         let is_markdown = self.formats.is_only_markdown();
         let mut job = JobOptions {
             content: Some(if is_markdown { ContentFormat::Markdown } else { ContentFormat::Html }),
@@ -154,7 +217,8 @@ impl PageOptions {
         };
         job.network.header = self.headers.iter().map(line).collect();
         (job.network.total_timeout, job.rendering.render) = (self.timeout_ms, self.mode);
-        job
+        job.rendering.render_step.clone_from(&self.steps);
+        Ok(job)
     }
 }
 
@@ -162,6 +226,8 @@ impl PageOptions {
 /// more polite than the `defaults`.
 pub(super) fn take_crawl(
     options: &mut Options,
+    start: &Url,
+    dialect: Dialect,
     job: &mut JobOptions,
     defaults: &JobOptions,
 ) -> Result<(), Error> {
@@ -170,7 +236,7 @@ pub(super) fn take_crawl(
         let given = options.list(key)?;
         Scope::new(ScopeKind::Any, &[], &given, &[])
             .map_err(|error| Error::bad(format!("in `{key}`: {error}")))?;
-        Ok(given.into_iter().map(|it| if on_full_url { it } else { on_path(&it) }).collect())
+        Ok(given.into_iter().map(|it| if on_full_url { it } else { on_path(&it, dialect) }).collect())
     };
     (job.include, job.exclude) = (patterns("includePaths")?, patterns("excludePaths")?);
     job.max_pages = Some(options.take("limit")?.unwrap_or(DEFAULT_LIMIT));
@@ -178,61 +244,94 @@ pub(super) fn take_crawl(
         return Err(Error::bad("`limit` must be at least 1"));
     }
     job.max_depth = options.take("maxDiscoveryDepth")?;
-    job.scope = Some(match (options.flag("allowSubdomains")?, options.flag("crawlEntireDomain")?) {
+    let has_subdomains = options.flag("allowSubdomains")?;
+    let is_whole_site = options.flag("crawlEntireDomain")?;
+    job.scope = Some(match (has_subdomains, is_whole_site) {
         (true, _) => ScopeKind::Domain,
         (false, true) => ScopeKind::Host,
         (false, false) => ScopeKind::Prefix,
     });
-    job.no_sitemaps = match options.take::<String>("sitemap")?.as_deref() {
-        None | Some("include") => false,
-        Some("skip") => true,
-        Some(_) => {
-            return Err(Error::bad(
-                "`sitemap` must be `include` or `skip`; for the URLs of a sitemap alone, use /v2/map",
-            ));
+    if dialect == Dialect::Firecrawl && !is_whole_site {
+        job.below_path = section_of(start);
+        if job.below_path.is_some() && !has_subdomains {
+            job.scope = Some(ScopeKind::Host);
         }
-    };
+    }
+    job.ignore_query = options.flag("ignoreQueryParameters")?;
+    job.external_links = options.flag("allowExternalLinks")?;
+    match options.take::<String>("sitemap")?.as_deref() {
+        None | Some("include") => {}
+        Some("skip") => job.no_sitemaps = true,
+        Some("only") if job.rules_text.is_none() => job.rules_text = Some(SITEMAP_ONLY.to_owned()),
+        Some("only") => return Err(Error::bad("with `rules`, write `follow-only` and `sitemaps` there")),
+        Some(_) => return Err(Error::bad("`sitemap` must be `include`, `skip` or `only`")),
+    }
     job.ignore_robots = options.flag("ignoreRobotsTxt")?;
     job.delay = options.take::<f64>("delay")?.map(|seconds| (seconds * 1e3) as u64).max(defaults.delay);
     job.concurrency = options.take("maxConcurrency")?;
     Ok(())
 }
 
-/// Turns a regular expression on the path into one on the URL.
-fn on_path(pattern: &str) -> String {
+/// The path below which a crawl stays. That of a file, such as `/docs/intro.html`, is its directory.
+fn section_of(start: &Url) -> Option<String> {
+    let (directory, name) = start.path().rsplit_once('/')?;
+    let is_file = name.rsplit_once('.').is_some_and(|(_, ending)| ending.starts_with(char::is_alphabetic));
+    Some(if is_file { directory } else { start.path().trim_end_matches('/') }.to_owned())
+        .filter(|it| !it.is_empty())
+}
+
+/// Turns a regular expression on the path into one on the URL. In our dialect, it also sees the query.
+fn on_path(pattern: &str, dialect: Dialect) -> String {
     const ORIGIN: &str = "^https?://[^/]+";
-    let (mut anchored, mut previous) = (String::new(), '|');
+    let hides_query = dialect == Dialect::Firecrawl;
+    let any = if hides_query { "[^?]" } else { "." };
+    let mut anchored = String::new();
+    let mut previous = '|';
+    let mut is_anchored = false;
+    let mut in_class = false;
     for next in pattern.chars() {
         match (previous, next) {
-            ('|' | '(' | ':' | ')', '^') => anchored += ORIGIN,
-            _ => anchored.push(next),
+            ('\\', _) => anchored.push(next),
+            ('|' | '(' | ':' | ')', '^') if !in_class => {
+                anchored += ORIGIN;
+                is_anchored = true;
+            }
+            (_, '.') if !in_class => anchored += any,
+            (_, '$') if hides_query && !in_class => anchored += r"(?:\?|$)",
+            _ => {
+                in_class = next == '[' || in_class && next != ']';
+                anchored.push(next);
+            }
         }
-        previous = next;
+        // An escaped backslash escapes nothing.
+        previous = if previous == '\\' { ' ' } else { next };
     }
-    match (anchored == pattern, pattern.contains('/')) {
-        (false, _) => anchored,
-        (true, true) => format!("{ORIGIN}.*(?:{pattern})"),
+    match (is_anchored, pattern.contains('/')) {
+        (true, _) => anchored,
+        (false, true) => format!("{ORIGIN}{any}*(?:{anchored})"),
         // Otherwise it could match the host's name.
-        (true, false) => format!("{ORIGIN}/.*(?:{pattern})"),
+        (false, false) => format!("{ORIGIN}/{any}*(?:{anchored})"),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn a_path_pattern_sees_only_the_path() {
-        for (pattern, matching, other) in [
-            ("^/blog", "/blog/a", "/en/blog"),
-            ("blog", "/my-blog", "/shop"),
-            (".*/blog/.*", "/blog/a", "/blogs"),
-            ("^/a$|^/b$", "/b", "/x/b"),
-            ("^/[^/]+$", "/a", "/a/b"),
+        for (pattern, dialect, matching, other) in [
+            ("^/blog", Dialect::Dolomedes, "/blog/a", "/en/blog"),
+            ("blog", Dialect::Dolomedes, "/my-blog", "/shop"),
+            (".*/blog/.*", Dialect::Dolomedes, "/blog/a", "/blogs"),
+            ("^/a$|^/b$", Dialect::Dolomedes, "/b", "/x/b"),
+            ("^/[^/]+$", Dialect::Dolomedes, "/a", "/a/b"),
+            ("page", Dialect::Dolomedes, "/a?page=2", "/a"),
+            ("page", Dialect::Firecrawl, "/page/2", "/a?page=2"),
+            (r"^/a\.b$", Dialect::Firecrawl, "/a.b?x=1", "/a.b/c"),
+            ("^/[.$]x.*y", Dialect::Firecrawl, "/.xay", "/.x?y"),
         ] {
-            let scope = Scope::new(ScopeKind::Any, &[], &[on_path(pattern)], &[]).unwrap();
+            let scope = Scope::new(ScopeKind::Any, &[], &[on_path(pattern, dialect)], &[]).unwrap();
             let is_in = |path| scope.check(&format!("https://blog.test{path}").parse().unwrap()).is_in();
             assert!(is_in(matching) && !is_in(other), "{pattern}");
         }
@@ -242,7 +341,9 @@ mod tests {
     fn what_is_not_supported_is_named_and_no_secret_is() {
         for (request, expected) in [
             (json!({"mobile": false, "actions": [], "maxAge": 5, "formats": [{"type": "html"}]}), ""),
-            (json!({"mobile": true, "actions": [1]}), "`actions`, `mobile`"),
+            (json!({"proxy": "auto", "location": {}, "parsers": ["pdf"], "skipTlsVerification": true}), ""),
+            (json!({"mobile": true, "proxy": "stealth"}), "`mobile`, `proxy`"),
+            (json!({"actions": [{"type": "write", "text": "secret"}]}), "`write` in `actions`"),
             (json!({"formats": ["summary"]}), "`summary`"),
             (json!({"includeTags": ["a["]}), "`a[`"),
             (json!({"headers": {"Host": "secret"}}), "`Host`"),

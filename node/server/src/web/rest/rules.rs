@@ -1,7 +1,8 @@
-//! `/v1/jobs/NAME/rules`: reads and publishes a job's rules.
+//! Drafts rules, and reads and publishes those of a job.
 
 use axum::{Extension, Json, extract::Path};
 use bytes::Bytes;
+use dolomedes_crawl::crawl::Scrape;
 use dolomedes_items::RuleVersion;
 use dolomedes_netproto::wire::v1::{self, checkpoints_client::CheckpointsClient};
 use http::StatusCode;
@@ -12,12 +13,14 @@ use super::{
     Api, Call,
     error::{Body, Checked, Error},
     options::Options,
-    scrape::compute,
+    scrape::{compute, deadline},
 };
 use crate::{
     api::MAX_RESULT_BYTES,
     jobs::rules::{Checkpoints, Versions},
 };
+
+const MAX_EXAMPLES: usize = 50;
 
 impl Api {
     pub(super) fn checkpoints(&self) -> CheckpointsClient<Routes> {
@@ -65,6 +68,36 @@ impl Call {
         })
         .await
     }
+}
+
+pub(super) async fn draft(Extension(call): Extension<Call>, Body(body): Body) -> Result<Json<Value>, Error> {
+    call.require_write().await?;
+    let mut body = Options(body);
+    let url = body.url()?;
+    let mode = body.take("render")?;
+    let mut examples = Vec::new();
+    for (name, value) in body.take::<serde_json::Map<_, _>>("examples")?.unwrap_or_default() {
+        examples.push((name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+    }
+    body.finish()?;
+    if examples.len() > MAX_EXAMPLES
+        || examples.iter().any(|(name, value)| name.trim().is_empty() || value.trim().is_empty())
+    {
+        return Err(Error::bad(format!(
+            "`examples` holds up to {MAX_EXAMPLES} fields, each with its value on the page"
+        )));
+    }
+    let page = call.fetch(Scrape { mode, ..Scrape::new(url, deadline(None)?) }).await?;
+    if !page.response.status.is_success() {
+        let text = format!("{} has status {}", page.input.url, page.response.status);
+        return Err(Error::new(StatusCode::FAILED_DEPENDENCY, text));
+    }
+    let text = compute(move || match examples[..] {
+        [] => dolomedes_rules::draft(&page.input.page()),
+        _ => dolomedes_rules::draft_from_examples(&page.input.page(), &examples),
+    });
+    let text = text.await?.map_err(|cause| Error::new(StatusCode::CONFLICT, cause))?;
+    Ok(Json(json!({"text": text})))
 }
 
 pub(super) async fn show(

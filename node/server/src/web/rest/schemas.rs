@@ -53,7 +53,7 @@ fn url() -> Value {
 }
 
 fn page_options() -> Value {
-    let format = one_of(&["markdown", "html", "rawHtml", "links"]);
+    let format = one_of(&["markdown", "html", "rawHtml", "links", "screenshot"]);
     json!({
         "formats": list(json!({"anyOf": [format, reply(json!({"type": format}))]})),
         "onlyMainContent": flag(),
@@ -62,18 +62,27 @@ fn page_options() -> Value {
         "headers": {"type": "object", "additionalProperties": text()},
         "timeout": count(1),
         "waitFor": count(0),
+        "actions": list(request(json!({"type": one_of(&["wait", "click", "scroll"]), "selector": text(), "milliseconds": count(0), "all": flag()}), &["type"])),
         "render": one_of(&["never", "auto", "always"]),
         "rules": {"type": ["string", "object"]},
     })
 }
 
 fn webhook() -> Value {
-    let members = json!({"url": url(), "metadata": {"type": "object"}, "events": list(one_of(&["completed", "failed"]))});
+    let members = json!({"url": url(), "metadata": {"type": "object"}, "events": list(one_of(&["started", "page", "completed", "failed"]))});
     json!({"anyOf": [url(), request(members, &["url"])]})
 }
 
 pub(super) fn scrape_request() -> Value {
     request(and(page_options(), json!({"url": url()})), &["url"])
+}
+
+pub(super) fn draft_request() -> Value {
+    let examples = json!({"type": "object", "additionalProperties": text()});
+    request(
+        json!({"url": url(), "examples": examples, "render": one_of(&["never", "auto", "always"])}),
+        &["url"],
+    )
 }
 
 pub(super) fn map_request() -> Value {
@@ -99,7 +108,9 @@ pub(super) fn crawl_request() -> Value {
         "excludePaths": list(text()),
         "regexOnFullURL": flag(),
         "maxDiscoveryDepth": count(0),
-        "sitemap": one_of(&["include", "skip"]),
+        "sitemap": one_of(&["include", "skip", "only"]),
+        "ignoreQueryParameters": flag(),
+        "allowExternalLinks": flag(),
         "delay": {"type": "number", "minimum": 0},
         "maxConcurrency": count(1),
         "ignoreRobotsTxt": flag(),
@@ -157,13 +168,16 @@ pub(super) fn download_query() -> Value {
 
 pub(super) fn components() -> Value {
     let metadata = reply(json!({"url": text(), "sourceURL": text(), "statusCode": count(100)}));
-    let document = json!({"markdown": text(), "html": text(), "rawHtml": text(), "links": list(text()), "metadata": metadata, "warning": text()});
+    let document = json!({"markdown": text(), "html": text(), "rawHtml": text(), "links": list(text()), "screenshot": text(), "metadata": metadata, "warning": text()});
     let progress = json!({
         "status": one_of(&["scraping", "completed", "failed", "cancelled"]),
         "completed": count(0),
         "total": count(0),
         "data": list(named("Document")),
         "next": text(),
+        "error": text(),
+        "createdAt": text(),
+        "expiresAt": text(),
         "warning": text(),
         "complete": {"type": ["boolean", "null"]},
         "shortfalls": list(named("Shortfall")),

@@ -3,18 +3,22 @@
 use std::time::Duration;
 
 use axum::{Extension, Json};
-use dolomedes_crawl::crawl::{Refusal, Scrape, SinglePage};
+use data_encoding::BASE64;
+use dolomedes_crawl::{
+    config::RenderConfig,
+    crawl::{Refusal, Scrape, SinglePage},
+};
 use dolomedes_document::outline;
 use dolomedes_items::on_pool;
 use dolomedes_options::redact;
-use dolomedes_rules::RenderMode;
+use dolomedes_rules::{RenderMode, Step};
 use http::StatusCode;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::{
     Call,
-    document::Document,
+    document::{Document, STILL_CHECKS_TLS},
     error::{Body, Error},
     options::{Options, PageOptions},
 };
@@ -39,15 +43,26 @@ pub(super) async fn scrape(
     let mut options = Options(body);
     let url = options.url()?;
     let page = call.page_options(options).await?;
-    let PageOptions { formats, headers, timeout_ms, mode, rules } = page;
-    let fetched = call
-        .fetch(Scrape { url, headers, rules: rules.clone(), mode, deadline: deadline(timeout_ms)? })
-        .await?;
+    let PageOptions { formats, headers, timeout_ms, mode, rules, steps, screenshot: wants_screenshot } = page;
+    let steps = RenderConfig::parse_steps(&steps).map_err(Error::bad)?;
+    let deadline = deadline(timeout_ms)? + steps.iter().map(Step::sleep).sum::<Duration>();
+    let scrape =
+        Scrape { url, headers, rules: rules.clone(), mode, deadline, steps, screenshot: wants_screenshot };
+    let fetched = call.fetch(scrape).await.map_err(|mut error| {
+        if formats.skips_tls && error.text.contains("certificate") {
+            error.text += &format!("; {STILL_CHECKS_TLS}");
+        }
+        error
+    })?;
     let data = compute(move || {
-        let SinglePage { response, input, render, notes } = fetched;
+        let SinglePage { response, input, render, screenshot, notes } = fetched;
         let rules = rules.as_deref().filter(|_| response.status.is_success());
         let mut document = Document::of_response(&input, &source, response.status.as_u16(), &formats, rules);
         notes.iter().for_each(|note| document.warn(note));
+        document.screenshot = screenshot.map(|png| format!("data:image/png;base64,{}", BASE64.encode(&png)));
+        if wants_screenshot && document.screenshot.is_none() {
+            document.warn("there is no screenshot, because no page was rendered");
+        }
         document.set("render", serde_json::json!(render));
         document.set("error", (!response.status.is_success()).then(|| response.status.to_string()));
         document
@@ -86,14 +101,15 @@ pub(super) async fn compute<T: Send + 'static>(
 impl Call {
     /// Reads the remaining options as those for each page. Compiling rules or selectors is work for the pool.
     pub(super) async fn page_options(&self, mut options: Options) -> Result<PageOptions, Error> {
-        let compiles = ["rules", "includeTags", "excludeTags"].iter().any(|key| options.0.contains_key(*key));
+        let compiles =
+            ["rules", "includeTags", "excludeTags", "actions"].iter().any(|key| options.0.contains_key(*key));
         let read = move || PageOptions::take(&mut options).and_then(|page| options.finish().map(|()| page));
         let page = if compiles { compute(read).await? } else { read() }?;
         if page.needs_browser()
             && let Some(reason) = self.api.browser.failure().await
         {
             return Err(Error::bad(format!(
-                "`waitFor`, `render` and rules that render are not available on this node: {reason}"
+                "`waitFor`, `actions`, `screenshot`, `render` and rules that render are not available on this node: {reason}"
             )));
         }
         Ok(page)

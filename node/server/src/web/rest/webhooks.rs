@@ -1,4 +1,4 @@
-//! Reports the end of a job to a URL, at least once. A pending webhook is a checkpoint. Any node with the API and the secret may
+//! Reports the start, the pages and the end of a job to a URL, at least once. A pending webhook is a checkpoint. Any node with the API and the secret may
 //! send it, after it has taken the attempt by a compare-and-set.
 
 use std::{sync::Arc, time::Duration};
@@ -16,8 +16,20 @@ use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Call, error::Error, options::Options};
-use crate::jobs::{PREFIX as JOB_PREFIX, rules::Checkpoints as _, spec::WEBHOOK_PREFIX as PREFIX};
+use super::{
+    Call,
+    crawls::{checkpoint, hashed_uuid},
+    document::{Document, Formats, Record},
+    error::Error,
+    flags::Dialect,
+    options::Options,
+    progress::has_no_page,
+    scrape::compute,
+};
+use crate::{
+    api::ResultReader,
+    jobs::{PREFIX as JOB_PREFIX, rules::Checkpoints as _, spec::WEBHOOK_PREFIX as PREFIX},
+};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Webhooks that one pass looks at, and that it sends at once.
@@ -29,6 +41,9 @@ const FIRST_DELAY_MS: u64 = 15_000;
 const MAX_DELAY_MS: u64 = 3_600_000;
 const MAX_ATTEMPTS: u32 = 32;
 const MAX_BYTES: usize = 16 << 10;
+const EVENTS: [&str; 4] = ["started", "page", "completed", "failed"];
+/// How long one attempt goes on to further pages. With a last timeout, it ends before another node may take the next.
+const PAGE_TIME: Duration = Duration::from_secs(4);
 /// Firecrawl's clients verify this header.
 const SIGNATURE: &str = "x-firecrawl-signature";
 
@@ -39,9 +54,33 @@ pub(super) struct Webhook {
     /// The first part of the event's type.
     subject: String,
     metadata: Map<String, Value>,
+    /// Those that are still wanted. Empty for the end alone, whatever it is.
+    events: Vec<String>,
+    /// After the last page that was delivered.
+    cursor: String,
+    /// Tells this webhook's events from those of an earlier one of the job.
+    created_ms: u64,
     attempts: u32,
     not_before_ms: u64,
     error: Option<String>,
+}
+
+impl Webhook {
+    fn wants(&self, event: &str) -> bool {
+        self.events.iter().any(|wanted| wanted == event)
+    }
+
+    /// `detail` tells apart the events of one type, so that `webhookId` is the same only in a repeated delivery.
+    fn event(&self, job: &str, event: &str, detail: &str, data: &[Document]) -> Value {
+        json!({
+            "success": !matches!(event, "failed" | "cancelled"),
+            "type": format!("{}.{event}", self.subject),
+            "id": job,
+            "webhookId": hashed_uuid(&json!([job, self.created_ms, event, detail])),
+            "data": data,
+            "metadata": self.metadata,
+        })
+    }
 }
 
 /// Whether a stored webhook will be tried again.
@@ -67,15 +106,26 @@ impl Call {
                 "the webhook's URL has a login, which is not sent; check the signature instead",
             ));
         }
-        if !given.list("events")?.iter().all(|event| ["completed", "failed"].contains(&event.as_str())) {
+        let mut events = given.list("events")?;
+        let is_job = subject == "job";
+        if events.iter().any(|event| !EVENTS.contains(&event.as_str()) || is_job && event == "page") {
             return Err(Error::bad(
-                "a webhook reports only a job's end; its `events` can be `completed` and `failed`",
+                "a webhook's `events` can be `started`, `completed`, `failed` and, for a crawl or batch, `page`",
             ));
+        }
+        if events.is_empty() && !is_job && self.dialect() == Dialect::Firecrawl {
+            events = EVENTS.map(str::to_owned).into();
         }
         let metadata = given.take("metadata")?.unwrap_or_default();
         given.finish()?;
-        let webhook =
-            Webhook { url: url.into(), subject: subject.to_owned(), metadata, ..Webhook::default() };
+        let webhook = Webhook {
+            url: url.into(),
+            subject: subject.to_owned(),
+            metadata,
+            events,
+            created_ms: self.api.node.now_ms(),
+            ..Webhook::default()
+        };
         if json!(webhook).to_string().len() > MAX_BYTES {
             return Err(Error::bad(format!(
                 "`webhook` is over {} KiB; shorten its `metadata`",
@@ -111,6 +161,7 @@ impl Call {
 
 pub(super) struct Sender {
     pub node: Arc<ClusterNode>,
+    pub reader: ResultReader,
     /// Has the address guard.
     pub requester: Requester,
     pub key: hmac::Key,
@@ -166,35 +217,95 @@ impl Sender {
         let Some((info, _)) = self.node.queue(self.node.group_of(&queue), &queue).await? else {
             return self.store(name, version, None).await.map(drop);
         };
-        let event = match info.state {
-            _ if webhook.attempts >= MAX_ATTEMPTS || webhook.not_before_ms > now_ms => return Ok(()),
-            QueueState::Running | QueueState::Paused => return Ok(()),
-            QueueState::Cancelled => "cancelled",
-            _ if info.counters.units == 0 => "failed",
-            QueueState::Finished | QueueState::BudgetReached => "completed",
-        };
-        let list = crate::jobs::shortfalls::of_job(&self.node, &info).await?;
+        if webhook.attempts >= MAX_ATTEMPTS || webhook.not_before_ms > now_ms {
+            return Ok(());
+        }
+        let has_ended = !matches!(info.state, QueueState::Running | QueueState::Paused);
+        let mut lines = Vec::new();
+        let mut has_all_pages = true;
+        if webhook.wants("page") {
+            let reply = self.reader.pages(job, &webhook.cursor).await?;
+            has_all_pages = reply.is_final && reply.lines.is_empty();
+            lines = reply.lines;
+        }
+        let is_at_end = has_ended && has_all_pages;
+        if !is_at_end && lines.is_empty() && !webhook.wants("started") {
+            return Ok(());
+        }
+        let mut last = None;
+        if is_at_end {
+            let list = crate::jobs::shortfalls::of_job(&self.node, &info).await?;
+            let event = match info.state {
+                QueueState::Cancelled => "cancelled",
+                _ if has_no_page(info.counters.units, &list) => "failed",
+                _ => "completed",
+            };
+            let mut body = webhook.event(job, event, "", &[]);
+            body["budget_reached"] = (info.state == QueueState::BudgetReached).into();
+            body["complete"] = list.complete.into();
+            body["shortfalls"] = json!(list.shortfalls);
+            body["counts"] = json!(crate::api::describe_job(0, info, None).counts);
+            let is_wanted = webhook.events.is_empty()
+                || webhook.wants(if event == "cancelled" { "failed" } else { event });
+            last = is_wanted.then_some(body);
+        }
         webhook.not_before_ms =
             now_ms.saturating_add((FIRST_DELAY_MS << webhook.attempts.min(16)).min(MAX_DELAY_MS));
         webhook.attempts += 1;
         let version = self.store(name, version, Some(&webhook)).await?;
-        let body = json!({
-            "success": event == "completed",
-            "type": format!("{}.{event}", webhook.subject),
-            "id": job,
-            "data": [],
-            "metadata": webhook.metadata,
-            "budget_reached": info.state == QueueState::BudgetReached,
-            "complete": list.complete,
-            "shortfalls": list.shortfalls,
-            "counts": crate::api::describe_job(0, info, None).counts,
-        });
-        let Err(error) = self.send(&webhook.url, body.to_string()).await else {
-            return self.store(name, version, None).await.map(drop);
-        };
-        tracing::warn!(job, attempt = webhook.attempts, "the job's webhook failed: {error:#}");
-        webhook.error = Some(format!("{error:#}"));
+        match self.deliver(job, &mut webhook, lines, last).await {
+            Ok(has_events) if is_at_end || !has_events => {
+                return self.store(name, version, None).await.map(drop);
+            }
+            Ok(_) => (webhook.attempts, webhook.not_before_ms, webhook.error) = (0, 0, None),
+            Err(error) => {
+                tracing::warn!(job, attempt = webhook.attempts, "the job's webhook failed: {error:#}");
+                webhook.error = Some(format!("{error:#}"));
+            }
+        }
         self.store(name, version, Some(&webhook)).await.map(drop)
+    }
+
+    /// Sends what is due, in order, and notes in `webhook` how far it has come. Returns whether it wants further events.
+    async fn deliver(
+        &self,
+        job: &str,
+        webhook: &mut Webhook,
+        lines: Vec<v1::ResultLine>,
+        last: Option<Value>,
+    ) -> anyhow::Result<bool> {
+        let started = tokio::time::Instant::now();
+        if webhook.wants("started") {
+            self.send(&webhook.url, webhook.event(job, "started", "", &[]).to_string()).await?;
+            if webhook.events.iter().all(|event| event == "started") {
+                return Ok(false);
+            }
+            webhook.events.retain(|event| event != "started");
+        }
+        if !lines.is_empty() {
+            let stored = self.node.checkpoint(&checkpoint(job)).await?.context("the job has no formats")?;
+            let formats: Arc<Formats> = Arc::new(serde_json::from_slice(&stored)?);
+            for v1::ResultLine { cursor, json } in lines {
+                if started.elapsed() > PAGE_TIME {
+                    break;
+                }
+                let record = Record::parse(&json)?;
+                if record.is_document(&formats) {
+                    let detail = format!("{} {}", record.trace_id, record.fetched_at);
+                    let formats = formats.clone();
+                    let document = compute(move || Document::of_record(record, &formats)).await?;
+                    self.send(&webhook.url, webhook.event(job, "page", &detail, &[document]).to_string())
+                        .await?;
+                    // The attempts are those of one event.
+                    webhook.attempts = 1;
+                }
+                webhook.cursor = cursor;
+            }
+        }
+        if let Some(body) = last {
+            self.send(&webhook.url, body.to_string()).await?;
+        }
+        Ok(true)
     }
 
     async fn send(&self, url: &str, body: String) -> anyhow::Result<()> {

@@ -159,7 +159,10 @@ impl Schema {
 
     /// The same with every value as text, and without the columns that only databases need.
     pub(in crate::sink) fn untyped(mut self) -> Self {
-        self.columns.retain(|column| column.name != "_data" && !KEY.contains(&column.name.as_str()));
+        // The items of a function may have no declared fields.
+        let has_fields = self.columns.iter().any(Column::is_field);
+        self.columns
+            .retain(|column| !(has_fields && column.name == "_data" || KEY.contains(&column.name.as_str())));
         self.columns.iter_mut().for_each(|column| (column.kind, column.shape) = (Text, Optional));
         Self { key: &[], ..self }
     }

@@ -1,10 +1,15 @@
-// The part of the address after "#": `/new`, or `/jobs/NAME` with an optional tab and its filters.
+// The part of the address after "#": `/cluster`, `/new`, or `/jobs/NAME` with an optional tab and its filters.
 
 import { query } from "./api.js";
 
 export function parseRoute(hash) {
-  const [, job, tab = "", search] = hash.match(/^#\/jobs\/(\w[\w.-]*)(?:\/(\w+))?(\?.*)?$/) ?? [];
-  return { isNew: hash === "#/new", job, tab, filters: Object.fromEntries(new URLSearchParams(search)) };
+  const [path, search] = hash.split("?");
+  const [, job, tab = ""] = path.match(/^#\/jobs\/(\w[\w.-]*)(?:\/(\w+))?$/) ?? [];
+  const filters = Object.fromEntries(new URLSearchParams(search));
+  return { isNew: path === "#/new", isCluster: path === "#/cluster", job, tab, filters };
 }
+
+/** `filters` has a `seed`, or the job to copy `from`. */
+export const createLink = (filters) => `#/new${query(filters)}`;
 
 export const jobLink = (name, tab, filters = {}) => `#/jobs/${name}${tab ? `/${tab}` : ""}${query(filters)}`;

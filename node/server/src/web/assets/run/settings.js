@@ -5,9 +5,10 @@ import { card } from "../widgets.js";
 import { jobPath, request } from "./api.js";
 import { attempt, button, field, fill, notice, openDialog, textarea } from "./controls.js";
 import { lines, optionField, readOption, showOption } from "./options.js";
+import { createLink } from "./route.js";
 import { drafts } from "./rules.js";
 
-const OPTIONS = ["max-pages", "max-bytes", "delay", "per-host", "concurrency"];
+const OPTIONS = ["max-pages", "max-bytes", "delay", "per-host", "concurrency", "schedule", "timezone"];
 
 function editCard(job, { locked, refresh }) {
   let options = job.options ?? {};
@@ -37,6 +38,23 @@ function editCard(job, { locked, refresh }) {
   );
   show();
   return card("Limits", form);
+}
+
+function repeatCard({ name, state }, { locked, refresh }) {
+  const output = h("div.stack");
+  const onClick = (control) =>
+    attempt(control, output, async () => {
+      const { started } = await request("POST", jobPath(name, "/refresh"), {});
+      refresh();
+      return started ? notice("good", "a new round has started") : notice("warn", "the last round has not ended yet");
+    });
+  const again = button("again", "Run again", { locked: locked ?? (state === "cancelled" && "The job is cancelled"), onClick });
+  return card("Repeat", h(
+    "div.body",
+    h("div.action", h("p", "A new round visits the pages again, and marks what has changed."), again),
+    h("div.action", h("p", "A clone is a new job with the same seeds, options and rules."), !locked && h("a", { href: createLink({ from: name }) }, "Clone")),
+    output,
+  ));
 }
 
 function endCard({ name, state }, { locked, toast, refresh }) {
@@ -75,5 +93,5 @@ function endCard({ name, state }, { locked, toast, refresh }) {
 
 export async function settingsView(context) {
   const job = await request("GET", jobPath(context.job.name));
-  return [editCard(job, context), endCard(job, context)];
+  return [editCard(job, context), repeatCard(job, context), endCard(job, context)];
 }

@@ -4,6 +4,7 @@ import { h } from "../dom.js";
 import { empty } from "../widgets.js";
 import { fill, notice } from "./controls.js";
 import { createView } from "./create.js";
+import { homeView } from "./home.js";
 import { itemsView, pagesView } from "./results.js";
 import { jobLink } from "./route.js";
 import { rulesView } from "./rules.js";
@@ -20,7 +21,11 @@ const TABS = [
 ];
 
 const tabOf = (route) => TABS.find(({ id }) => id === route.tab) ?? TABS[0];
-export const viewOf = (route) => (route.isNew ? createView : tabOf(route).view);
+
+export function viewOf(route) {
+  if (route.job) return tabOf(route).view;
+  return route.isNew ? createView : !route.isCluster && homeView;
+}
 
 export function tabs(route) {
   const link = (tab) => h("a", { href: jobLink(route.job, tab.id), "aria-current": tab === tabOf(route) && "page" }, tab.label);

@@ -1,0 +1,27 @@
+"""Crawls websites with callbacks in Python. A crawl survives a crash, and running it again resumes it."""
+
+from ._callbacks import rule
+from ._cluster import Cluster, Job
+from ._crawl import Crawl, crawl, scrape
+from ._errors import DolomedesError, IncompleteError, IncompleteWarning
+from ._page import Page, Request
+from ._results import Document, Item, Summary, to_arrow, to_pandas
+
+__all__ = [
+    "Cluster",
+    "Crawl",
+    "Document",
+    "DolomedesError",
+    "IncompleteError",
+    "IncompleteWarning",
+    "Item",
+    "Job",
+    "Page",
+    "Request",
+    "Summary",
+    "crawl",
+    "rule",
+    "scrape",
+    "to_arrow",
+    "to_pandas",
+]

@@ -1,0 +1,206 @@
+"""Finds the callbacks that a spider can reach, and describes them as rules."""
+
+import ast
+import dataclasses
+import hashlib
+import inspect
+import sysconfig
+import textwrap
+import types
+import typing
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any, TypeVar
+
+from ._page import Callback
+
+Function = TypeVar("Function", bound=Callback)
+
+SETTINGS = "_dolomedes_rule"
+LIBRARIES = tuple({sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")})
+TYPES: dict[Any, str] = {int: "number", float: "number", Decimal: "number", bool: "boolean", date: "date", datetime: "date"}
+
+
+def rule(
+    *,
+    key: str | Sequence[str] | None = None,
+    fields: type | Mapping[str, Any] | None = None,
+    download: str | Sequence[str] = (),
+    **keys: Any,
+) -> Callable[[Function], Function]:
+    """Gives a callback the settings of a rule.
+
+    `fields` is a dataclass, or a dict of types, and becomes the columns of sinks. `download` names those that hold URLs of files.
+    Further keywords are keys of a rule file, such as `match`, `expect`, `render` and `steps`.
+    """
+    settings = {name.replace("_", "-"): value for name, value in keys.items()}
+    if key is not None:
+        settings["key"] = key
+    if dataclasses.is_dataclass(fields):
+        hints = typing.get_type_hints(fields)
+        fields = {field.name: hints[field.name] for field in dataclasses.fields(fields)}
+    elif isinstance(fields, type):
+        fields = typing.get_type_hints(fields)
+    described = {name: describe_field(kind) for name, kind in (fields or {}).items()}
+    for name in [download] if isinstance(download, str) else download:
+        if name not in described:
+            raise ValueError(f"download names {name!r}, which is not among the fields; add it to them")
+        described[name]["download"] = True
+    if described:
+        settings["fields"] = described
+
+    def decorate(function: Function) -> Function:
+        setattr(function, SETTINGS, settings)
+        return function
+
+    return decorate
+
+
+def describe_field(kind: Any) -> dict[str, Any]:
+    if isinstance(kind, Mapping):
+        return dict(kind)
+    origin = typing.get_origin(kind) or kind
+    arguments = [argument for argument in typing.get_args(kind) if argument is not type(None)]
+    if origin in (typing.Union, types.UnionType):
+        described = [describe_field(argument) for argument in arguments]
+        return described[0] if all(other == described[0] for other in described) else {}
+    if origin in (list, set, Sequence):
+        element = describe_field(arguments[0]) if arguments else {}
+        return {"all": True} if "all" in element else {**element, "all": True}
+    if origin is Decimal:
+        # It arrives as text, in which a locale could take the point for a separator of thousands.
+        return {"type": "number", "locale": "en"}
+    return {"type": TYPES[origin]} if origin in TYPES else {}
+
+
+def function_of(callback: object) -> types.FunctionType | None:
+    function = inspect.unwrap(getattr(callback, "__func__", callback)) if inspect.isroutine(callback) else None
+    return function if isinstance(function, types.FunctionType) else None
+
+
+def looks_like_callback(candidate: object) -> bool:
+    function = function_of(candidate)
+    if function is None or not function.__name__.isidentifier():
+        return False
+    parameters = list(inspect.signature(candidate).parameters)  # type: ignore[arg-type]
+    if hasattr(candidate, SETTINGS) or parameters[:1] in (["page"], ["response"]):
+        return True
+    return bool(parameters) and inspect.isgeneratorfunction(function)
+
+
+def names_in(code: types.CodeType) -> set[str]:
+    names = {*code.co_names, *code.co_freevars}
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            names |= names_in(constant)
+    return names
+
+
+def source_of(function: types.FunctionType) -> str | None:
+    try:
+        return textwrap.dedent(inspect.getsource(function))
+    except OSError:
+        return None
+
+
+def only_called(source: str | None) -> set[str]:
+    """The names that the source calls, and never passes on."""
+    try:
+        nodes = list(ast.walk(ast.parse(source or "")))
+    except SyntaxError:
+        return set()
+    callees = {id(node.func) for node in nodes if isinstance(node, ast.Call)}
+    called: set[str] = set()
+    passed: set[str] = set()
+    for node in nodes:
+        if isinstance(node, ast.Name | ast.Attribute):
+            name = node.id if isinstance(node, ast.Name) else node.attr
+            (called if id(node) in callees else passed).add(name)
+    return called - passed
+
+
+def references(callback: Callback, function: types.FunctionType) -> Iterable[tuple[str, object]]:
+    """The values behind the names in a function: globals, closures, and members of its object and of its own modules."""
+    names = sorted(names_in(function.__code__))
+    scope = dict(function.__globals__)
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        try:
+            scope[name] = cell.cell_contents
+        except ValueError:  # It has no value yet.
+            continue
+    found = [(name, scope[name]) for name in names if name in scope]
+    owners: list[object] = [value for _, value in found if isinstance(value, types.ModuleType)]
+    if isinstance(callback, types.MethodType):
+        owners.append(callback.__self__)
+    for owner in owners:
+        for name in names:
+            if isinstance(inspect.getattr_static(owner, name, None), types.FunctionType | staticmethod | classmethod):
+                found.append((name, getattr(owner, name)))
+    for _, value in list(found):
+        if isinstance(value, dict | list | tuple):
+            found += [("", member) for member in (value.values() if isinstance(value, dict) else value) if callable(member)]
+    return found
+
+
+class Callbacks:
+    """The given functions, and those that they pass on as callbacks."""
+
+    def __init__(self, given: Iterable[Callback]) -> None:
+        self.by_name: dict[str, Callback] = {}
+        code = hashlib.sha256()
+        waiting: list[Any] = list(given)
+        for callback in waiting:
+            self._add(callback)
+        own_files = {function.__code__.co_filename for function in map(function_of, waiting) if function}
+        seen = set()
+        while waiting:
+            callback = waiting.pop(0)
+            function = function_of(callback)
+            if function is None or function in seen:
+                continue
+            seen.add(function)
+            source = source_of(function)
+            code.update(source.encode() if source else function.__code__.co_code)
+            helpers = only_called(source)
+            for name, value in references(callback, function):
+                other = function_of(value)
+                if other is None or other.__module__.partition(".")[0] == __package__:
+                    continue
+                if other.__code__.co_filename.startswith(LIBRARIES) and other.__code__.co_filename not in own_files:
+                    continue
+                waiting.append(value)
+                if name not in helpers and looks_like_callback(value):
+                    self._add(value)
+        self.version = code.hexdigest()[:16]
+
+    def _add(self, callback: Any) -> None:
+        function = function_of(callback)
+        if function is None or not function.__name__.isidentifier():
+            raise TypeError(f"a callback must be a function or method with a name, and not {callback!r}")
+        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"the callback {function.__name__} is async; remove that word")
+        if self.by_name.setdefault(function.__name__, callback) != callback:
+            raise ValueError(f"two callbacks are named {function.__name__}; rename one")
+
+    def name_of(self, callback: Callback | str) -> str:
+        if isinstance(callback, str):
+            name = callback
+            if name in self.by_name:
+                return name
+        else:
+            name = getattr(callback, "__name__", repr(callback))
+            if self.by_name.get(name) == callback:
+                return name
+        raise ValueError(f"{name} is not a known callback; make it a named function, and list it in callbacks=[...]")
+
+    def rules(self, first: str | None, handler: str) -> list[dict[str, Any]]:
+        """`first` gets the pages for which no request names a callback."""
+        rules = []
+        for name, callback in self.by_name.items():
+            rules.append({"name": name, "call": f"{handler}.{name}", **getattr(callback, SETTINGS, {})})
+        # A callback with `match` also gets the plain links that it matches.
+        named = [rule["name"] for rule in rules if rule["name"] != first and "match" not in rule]
+        if named:
+            rules[0]["callbacks"] = named
+        return rules

@@ -1,0 +1,49 @@
+"""Reads the output files of a crawl while they grow."""
+
+import hashlib
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+BOOKMARK = ".dolomedes-python"
+# The bytes before a bookmark that show whether the file is still the same.
+WITNESS_BYTES = 4096
+
+
+class Tail:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.offset = 0
+
+    def read(self) -> Iterator[dict[str, Any]]:
+        """The whole lines that are new."""
+        if not self.path.exists():
+            return
+        with self.path.open("rb") as file:
+            file.seek(self.offset)
+            for line in file:
+                if not line.endswith(b"\n"):
+                    return
+                self.offset += len(line)
+                yield json.loads(line)
+
+    def _mark(self, offset: int) -> str:
+        start = max(0, offset - WITNESS_BYTES)
+        with self.path.open("rb") as file:
+            file.seek(start)
+            return f"{offset} {hashlib.sha256(file.read(offset - start)).hexdigest()}"
+
+    def save_bookmark(self) -> None:
+        if self.path.exists():
+            self.path.with_name(BOOKMARK).write_text(self._mark(self.offset))
+
+    def seek_bookmark(self) -> None:
+        """Stays at the start if there is no valid one."""
+        try:
+            mark = self.path.with_name(BOOKMARK).read_text()
+            offset = int(mark.partition(" ")[0])
+            if mark == self._mark(offset):
+                self.offset = offset
+        except (OSError, ValueError):
+            return

@@ -1,0 +1,280 @@
+//! Rules with `call`, whose items and requests come from a function in another program. docs/handlers.md has the protocol.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use serde::{
+    Deserialize, Deserializer,
+    de::{MapAccess, Visitor},
+};
+use serde_json::{Map, Value};
+use url::Url;
+
+use super::{
+    Data, ListingPage, Page, Planned, Request, RuleSet,
+    document::Node,
+    evaluate::{Evaluator, Found},
+    fields::{Members, Outcome},
+    output::json_size,
+    request::{MAX_CARRIED, MAX_HEADERS, form, is_settable_header, plan::crawlable},
+    rule::Rule,
+    template::Variables,
+};
+
+/// The handler of a `call` that names none.
+pub const DEFAULT_HANDLER: &str = "default";
+/// Of the items of a rule without `fields`. Further names are not checked for drift.
+pub const MAX_COUNTED_FIELDS: usize = 200;
+
+/// The function that a rule calls.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Call {
+    /// The name that the operator has given the program.
+    pub handler: String,
+    /// The name of the function in it.
+    pub function: String,
+}
+
+impl Call {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let (handler, function) = text.split_once('.').unwrap_or((DEFAULT_HANDLER, text));
+        if !Self::is_name(handler) || !Self::is_name(function) {
+            return Err("expected FUNCTION or HANDLER.FUNCTION, with letters, digits, `_` and `-`".into());
+        }
+        Ok(Self { handler: handler.to_owned(), function: function.to_owned() })
+    }
+
+    /// Whether a handler or function can have this name.
+    pub fn is_name(text: &str) -> bool {
+        !text.is_empty() && text.chars().all(|it| it.is_alphanumeric() || matches!(it, '_' | '-'))
+    }
+}
+
+/// What a function has found on a page.
+#[derive(Clone, Debug, Default)]
+pub struct Answer {
+    /// The rule that has called it.
+    pub rule: String,
+    /// In the order of their fields.
+    pub items: Vec<Object>,
+    /// The pages to fetch.
+    pub requests: Vec<Asked>,
+}
+
+/// A JSON object that remembers the order of its members.
+#[derive(Clone, Debug)]
+pub struct Object {
+    names: Vec<String>,
+    value: Value,
+}
+
+impl<'de> Deserialize<'de> for Object {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct InOrder;
+
+        impl<'de> Visitor<'de> for InOrder {
+            type Value = Object;
+
+            fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Object, A::Error> {
+                let mut names = Vec::new();
+                let mut members = Map::new();
+                while let Some((name, value)) = entries.next_entry::<String, Value>()? {
+                    if members.insert(name.clone(), value).is_none() {
+                        names.push(name);
+                    }
+                }
+                Ok(Object { names, value: members.into() })
+            }
+        }
+
+        deserializer.deserialize_map(InOrder)
+    }
+}
+
+/// A request as a function describes it. Its texts are not templates.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Asked {
+    url: String,
+    method: Option<String>,
+    headers: BTreeMap<String, String>,
+    body: Option<String>,
+    form: Option<Vec<(String, String)>>,
+    /// A function of the same handler.
+    callback: Option<String>,
+    carried: Map<String, Value>,
+    priority: Option<u8>,
+    /// Whether the URL was found on the page, and not built.
+    link: bool,
+}
+
+impl Asked {
+    /// `handler` is that of its callback, if that is known.
+    pub(super) fn plan(&self, rules: &[Rule], handler: Option<&str>) -> Result<Planned, String> {
+        let mut url = Url::parse(&self.url)
+            .ok()
+            .and_then(crawlable)
+            .ok_or("a request's URL is not an http or https URL of at most 8 KiB")?;
+        if self.priority > Some(9) {
+            return Err("a request's priority must be 0 to 9".into());
+        }
+        let has_body = self.body.is_some() || self.form.is_some();
+        let method = self.method.as_deref().unwrap_or(if has_body { "POST" } else { "GET" });
+        let method = method.to_ascii_uppercase();
+        if !["GET", "POST", "PUT", "PATCH"].contains(&&*method) {
+            return Err("a request's method must be GET, POST, PUT or PATCH".into());
+        }
+        if self.body.is_some() && (method == "GET" || self.form.is_some()) {
+            return Err("a request with a body cannot be a GET or have a form".into());
+        }
+        let mut request = Request {
+            method: (method != "GET").then_some(method),
+            body: self.body.clone(),
+            ..Request::default()
+        };
+        if let Some(fields) = &self.form {
+            let fields = form::encode(fields, encoding_rs::UTF_8);
+            if request.method.is_some() {
+                request.body = Some(fields);
+            } else {
+                let kept = url.query().map(|query| format!("{query}&")).unwrap_or_default();
+                url.set_query(Some(&(kept + &fields)));
+            }
+        }
+        request.check_body()?;
+        request.headers = self.checked_headers()?;
+        if !self.carried.is_empty() {
+            request.carried = Value::from(self.carried.clone()).to_string();
+        }
+        if request.carried.len() > MAX_CARRIED {
+            return Err("the carried values are larger than 16 KiB; carry fewer or shorter ones".into());
+        }
+        if let Some(function) = &self.callback {
+            let is_it =
+                |call: &Call| call.function == *function && handler.is_none_or(|it| it == call.handler);
+            let rule = rules.iter().find(|rule| rule.call.as_ref().is_some_and(is_it));
+            let rule = rule.ok_or_else(|| format!("no rule calls the callback `{function}`; add one"))?;
+            // Otherwise a link to the same URL would be fetched too.
+            if rule.is_named || !request.is_plain() {
+                request.rules.push(rule.name.clone());
+            }
+        }
+        Ok(Planned { url, priority: self.priority, request, is_link: self.link })
+    }
+
+    fn checked_headers(&self) -> Result<BTreeMap<String, String>, String> {
+        let mut headers = BTreeMap::new();
+        let mut bytes = 0;
+        for (name, value) in &self.headers {
+            let name = name.to_ascii_lowercase();
+            if !is_settable_header(&name) || value.chars().any(char::is_control) {
+                return Err(format!("the header `{name}` cannot be sent; remove it"));
+            }
+            bytes += name.len() + value.len();
+            headers.insert(name, value.clone());
+        }
+        if bytes > MAX_HEADERS {
+            return Err("the request's headers are larger than 4 KiB".into());
+        }
+        Ok(headers)
+    }
+}
+
+impl RuleSet {
+    /// The functions that its rules call.
+    #[doc(hidden)]
+    pub fn calls(&self) -> impl Iterator<Item = &Call> {
+        self.rules.iter().filter_map(|rule| rule.call.as_ref())
+    }
+
+    /// Those for a page, each with the name of its rule.
+    #[doc(hidden)]
+    pub fn calls_for(&self, page: &Page<'_>, request: &Request) -> Vec<(&str, &Call)> {
+        let mut calls = Vec::new();
+        for rule in &self.rules {
+            if let Some(call) = &rule.call
+                && rule.applies(page, page.format(), request)
+            {
+                calls.push((rule.name.as_str(), call));
+            }
+        }
+        calls
+    }
+
+    /// Fails if a request of the answer cannot be made.
+    #[doc(hidden)]
+    pub fn check_answer(&self, call: &Call, answer: &Answer) -> Result<(), String> {
+        for asked in &answer.requests {
+            asked.plan(&self.rules, Some(&call.handler))?;
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Evaluator<'a> {
+    /// Takes the answer to a rule's call.
+    pub(super) fn take_answer(
+        &self,
+        set: &RuleSet,
+        rule: &Rule,
+        call: &Call,
+        variables: &Variables<'_>,
+        found: &mut Found,
+    ) -> Result<(), String> {
+        let answer = self.answers.iter().find(|answer| answer.rule == rule.name);
+        let answer = answer.ok_or("its `call` works only in crawls, jobs, `extract` and `rules try`")?;
+        // A function may read anything, so the same body can give other results.
+        self.document.depends_on_headers.set(true);
+        for asked in &answer.requests {
+            found.requests.charge(asked.plan(&set.rules, Some(&call.handler))?, self.document)?;
+        }
+        for item in &answer.items {
+            let mut outcome = Outcome::default();
+            let mut members = self.object(&rule.fields, &Node::Json(&item.value), variables, &mut outcome)?;
+            for name in &item.names {
+                if rule.fields.iter().any(|field| *field.name == **name) {
+                    continue;
+                }
+                if !rule.fields.is_empty() {
+                    outcome
+                        .fail(name, "it is not among the rule's `fields`, so tables lack its column".into());
+                }
+                let value = item.value[name].clone();
+                self.document.output.spend(name.len() + json_size(&value) + 8)?;
+                members.push((Arc::from(name.as_str()), Data::Value(value)));
+            }
+            found.entries += 1;
+            self.emit(rule, (found.entries - 1, members), outcome, true, found)?;
+        }
+        Ok(())
+    }
+
+    /// What the answer says about the page as a listing.
+    pub(super) fn called_listing(&self, rule: &Rule, found: &Found) -> ListingPage {
+        let has_requests = !found.requests.list.is_empty();
+        let is_list = found.entries > 1 || found.entries == 0 && has_requests;
+        self.opaque_listing_page(rule, is_list, found.entries > 0 || has_requests)
+    }
+}
+
+impl Found {
+    /// Counts the values of an item whose rule has no `fields`.
+    pub(super) fn count_by_name(&mut self, members: &Members) {
+        for (name, value) in members {
+            let known = self.names.iter().position(|known| **known == **name);
+            if known.is_none() && self.names.len() == MAX_COUNTED_FIELDS {
+                continue;
+            }
+            let at = known.unwrap_or_else(|| {
+                self.names.push(name.to_string());
+                self.filled.push(0);
+                self.names.len() - 1
+            });
+            let is_empty_list = matches!(value, Data::Value(Value::Array(values)) if values.is_empty());
+            self.filled[at] += u32::from(value.is_filled() && !is_empty_list);
+        }
+    }
+}

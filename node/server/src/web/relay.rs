@@ -1,0 +1,57 @@
+//! Passes one MCP message to the `/mcp` of a server on this machine, for a client that speaks on standard input and output.
+
+use anyhow::{Context as _, bail};
+use axum::body::{Body, to_bytes};
+use http::{HeaderValue, Request, header};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio_util::task::AbortOnDropHandle;
+
+const MAX_REPLY_BYTES: usize = 16 << 20;
+
+/// Returns the messages of the reply. `version` is the protocol's, if a handshake has settled it.
+pub async fn relay(
+    server: TcpStream,
+    token: Option<&str>,
+    version: Option<&str>,
+    message: &Value,
+) -> anyhow::Result<Vec<Value>> {
+    let mut request = Request::post("/mcp")
+        .header(header::HOST, "localhost")
+        .header(header::CONTENT_TYPE, "application/json")
+        .header(header::ACCEPT, "application/json, text/event-stream")
+        .body(Body::from(message.to_string()))?;
+    let parameters = &message["params"];
+    let bearer = token.map(|token| format!("Bearer {}", token.trim()));
+    for (name, value) in [
+        ("authorization", bearer.as_deref()),
+        (
+            "mcp-protocol-version",
+            parameters["_meta"]["io.modelcontextprotocol/protocolVersion"].as_str().or(version),
+        ),
+        ("mcp-method", message["method"].as_str()),
+        ("mcp-name", parameters["name"].as_str()),
+    ] {
+        if let Some(value) = value.and_then(|value| HeaderValue::try_from(value).ok()) {
+            request.headers_mut().insert(name, value);
+        }
+    }
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(server)).await?;
+    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+    let response = sender.send_request(request).await.context("the server has ended; try again")?;
+    let status = response.status();
+    let body = to_bytes(Body::new(response.into_body()), MAX_REPLY_BYTES).await?;
+    let text = String::from_utf8_lossy(&body);
+    match serde_json::from_str::<Value>(&text) {
+        Ok(reply) if reply.get("jsonrpc").is_some() => Ok(vec![reply]),
+        Ok(reply) => bail!("the server refuses the request: {}", reply["error"].as_str().unwrap_or_default()),
+        Err(_) if status.is_success() => {
+            let events = text.lines().filter_map(|line| line.strip_prefix("data:"));
+            Ok(events.flat_map(serde_json::from_str).collect())
+        }
+        Err(_) => {
+            bail!("the server answers with status {status}: {}", &text[..text.floor_char_boundary(200)])
+        }
+    }
+}

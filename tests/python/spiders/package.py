@@ -1,0 +1,268 @@
+"""The Python package and its handler, in this process."""
+
+import csv
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from datetime import date
+from pathlib import Path
+
+import dolomedes
+import pyarrow.parquet
+import pytest
+from dolomedes import DolomedesError, IncompleteError, IncompleteWarning, Request
+
+from api import harness
+from api.harness import Gate, Response, Site, contains, html, links, serve, wait_for
+
+from .ports import family, is_running
+
+ROOT = Path(__file__).parents[3]
+LOCAL = {"delay": 0, "retry_delay": "10ms", "allow_net": ["127.0.0.0/8"], "quiet": True}
+pytestmark = pytest.mark.filterwarnings("error::dolomedes.IncompleteWarning")
+
+
+@pytest.fixture(autouse=True)
+def directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "node/python"))
+
+
+def shop(count=4):
+    routes = {f"/p{n}": html(f"<h1>Lamp {n}</h1><b>{n}.5</b>") for n in range(count)}
+    return Site({"/": html(f"<nav>Shop</nav>{links(*routes)}"), **routes})
+
+
+def names(items):
+    return sorted(item.data["name"] for item in items)
+
+
+def test_the_examples_of_the_manual_run():
+    card = '<div class=product><h2>{0}</h2><a href="/p{0}">More</a></div>'
+    site = Site({"/": html(card.format(1) + '<a class=next href="/2">Next</a>'), "/2": html(card.format(2))})
+    site.routes |= {f"/p{n}": html(f"<b class=sku>{n}</b><b class=price>{n}.5</b>") for n in (1, 2)}
+    blocks = re.findall(r"```python\n(import dolomedes\n.*?)```", (ROOT / "README.md").read_text() + (ROOT / "docs/python.md").read_text(), re.DOTALL)
+    assert len(blocks) == 2
+    for number, block in enumerate(blocks):
+        script = block.replace('"https://shop.example/"', f'"{site.url()}"').replace("parse=parse", 'parse=parse, delay=0, allow_net="127.0.0.0/8"')
+        os.mkdir(str(number))
+        ended = subprocess.run([sys.executable, "-c", script], cwd=str(number), capture_output=True, text=True, check=True)
+        contains(ended.stdout, "'name': '1'", "'name': '2'")
+        contains(ended.stderr, "complete", but_not=["warning", "incomplete"])
+
+
+def test_values_and_requests_arrive_unchanged():
+    posts = []
+
+    class Echo(harness.Handler):
+        def do_POST(self):
+            posts.append((self.command, self.headers["Content-Type"], self.rfile.read(int(self.headers["Content-Length"]))))
+            self.do_GET()
+
+        do_PUT = do_POST
+
+    legacy = Response("<base href=/a/><h1>Grüße €</h1>".encode("cp1252"), "text/html; charset=iso-8859-1", headers={"X-Id": "7"})
+    site = Site({"/": legacy, "/a/form": Response('{"n": 1}', "application/json")})
+    site.RequestHandlerClass = Echo
+    values = {"z": 0.1 + 0.2, "a": 2**63 + 1, "text": " {{ url }}\n😀 ", "empty": [], "none": None}
+
+    def parse(page):
+        yield {**values, "day": date(2027, 1, 2), "h1": page.css("h1::text").get(), "id": page.headers["x-id"]}
+        yield page.follow("form", answer, form={"q": ["a b", "é"]}, carried={"step": 1})
+        yield page.follow("form", answer, method="PUT", body="{{ raw }}", headers={"Content-Type": "text/plain"}, carried={"step": 2})
+        yield page.follow("mailto:nobody@example.com")
+
+    def answer(page, step):
+        return {"step": step, "n": page.json()["n"], "css": page.css("p").get()}
+
+    start = [site.url(), Request(site.url("/a/form"), answer, json={"a": "{{ 😀\u2028"}, carried={"step": 0})]
+    items = sorted((item.data for item in dolomedes.crawl(start, parse, follow_only=True, **LOCAL)), key=lambda data: data.get("step", -1))
+    assert json.dumps(items[0]) == json.dumps({**values, "day": "2027-01-02", "h1": "Grüße €", "id": "7"})
+    assert items[1:] == [{"step": step, "n": 1, "css": None} for step in range(3)]
+    assert sorted(posts) == [
+        ("POST", "application/json", json.dumps({"a": "{{ 😀\u2028"}, separators=(",", ":")).encode()),
+        ("POST", "application/x-www-form-urlencoded", b"q=a+b&q=%C3%A9"),
+        ("PUT", "text/plain", b"{{ raw }}"),
+    ]
+
+
+def test_after_a_fix_only_the_failed_pages_are_repeated():
+    site = shop()
+
+    def spider(broken):
+        def parse(page):
+            if name := page.css("h1::text").get():
+                yield {"name": name}
+                yield {}[name] if name == broken else None
+
+        return parse
+
+    run = dolomedes.crawl(site.url(), spider("Lamp 2"), **LOCAL)
+    with pytest.warns(IncompleteWarning, match=r"1 callback_failed: `parse`: KeyError: 'Lamp 2' \(package.py, line"):
+        assert names(run) == ["Lamp 0", "Lamp 1", "Lamp 3"]
+    contains(next(page for page in run.pages() if page.error).record["notes"][1], "Traceback", "KeyError")
+    with pytest.raises(IncompleteError):
+        dolomedes.crawl(site.url(), spider(None), strict=True, **LOCAL).wait()
+    site.log.clear()
+    run = dolomedes.crawl(site.url(), spider(None), retry_failed=True, **LOCAL)
+    assert names(run) == [f"Lamp {n}" for n in range(4)] and run.summary.complete
+    assert [request.path for request in site.log if request.path != "/robots.txt"] == ["/p2"]
+
+
+def test_a_worker_that_hangs_dies_or_prints_costs_an_attempt(tmp_path):
+    site = shop(5)
+
+    def parse(page):
+        name = page.css("h1::text").get()
+        mark = tmp_path / str(name)
+        is_first = not mark.exists()
+        mark.write_text(str(os.getpid()))
+        print('{"dolomedes": 1}')
+        os.write(1, b"no line end")
+        if name == "Lamp 0" and is_first:
+            time.sleep(600)
+        if name == "Lamp 1" and is_first or name == "Lamp 4":
+            os._exit(3)
+        if name:
+            yield {"name": name}
+
+    run = dolomedes.crawl(site.url(), parse, handler_timeout="3s", max_attempts=2, **LOCAL)
+    with pytest.warns(IncompleteWarning, match="1 handler_failed"):
+        assert names(run) == [f"Lamp {n}" for n in range(4)]
+    assert [len(site.requests(f"/p{n}")) for n in range(5)] == [2, 2, 1, 1, 2]
+    wait_for("the workers' end", lambda: not any(is_running(int(mark.read_text())) for mark in tmp_path.glob("Lamp*")))
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_no_process_outlives_the_script(number):
+    site = shop()
+    Path("spider.py").write_text(f"""
+import dolomedes, pathlib, re, subprocess
+def parse(page):
+    subprocess.Popen(["sleep", "600"])
+    pathlib.Path("busy").touch()
+    re.match("(a+)+$", "a" * 99 + "b")
+list(dolomedes.crawl({site.url()!r}, parse, **{LOCAL}))
+""")
+    script = harness.cleanup.enter_context(subprocess.Popen([sys.executable, "spider.py"]))
+    harness.cleanup.callback(script.kill)
+    wait_for("the callback", Path("busy").exists)
+    processes = family(script.pid)
+    assert len(processes) >= 5
+    script.send_signal(number)
+    wait_for("the end", lambda: not any(map(is_running, processes)), timeout=50)
+
+
+def test_items_come_before_the_end_and_again_after_a_break():
+    site = shop(2)
+    gate = site.routes["/p1"] = Gate(site.routes["/p1"])
+
+    def parse(page):
+        return [{"name": name} for name in page.css("h1::text").getall()]
+
+    for item in dolomedes.crawl(site.url(), parse, **LOCAL):
+        assert item.data == {"name": "Lamp 0"}
+        gate.opened.set()
+        break
+    assert names(dolomedes.crawl(site.url(), parse, **LOCAL)) == ["Lamp 0", "Lamp 1"]
+    assert len(site.requests("/p0")) == 1
+
+
+@dataclass
+class Lamp:
+    name: str
+    price: float | None
+
+
+def listing(page):
+    yield from page.follow_all(css="a", callback=lamp)
+
+
+@dolomedes.rule(key="name", fields=Lamp)
+def lamp(page):
+    yield Lamp(page.css("h1::text").get(), page.css("b::text").get())
+
+
+def test_keys_rounds_sinks_and_archives_work_with_callbacks():
+    site = shop()
+    options = {"follow_only": True, "sink": ["csv", "parquet"], "warc": True, "only_changes": True, **LOCAL}
+    assert len(list(dolomedes.crawl(site.url(), listing, **options))) == 4
+    assert sorted(pyarrow.parquet.read_table(next(Path("dolomedes-out").rglob("*lamp*/*.parquet")))["price"].to_pylist()) == [0.5, 1.5, 2.5, 3.5]
+    Path("rules.yaml").write_text("rules: [{name: lamp, call: lamp}]")
+    Path("lamps.py").write_text("from os import system\ndef lamp(page):\n    return {'name': page.css('h1::text').get()}")
+    handler = ["--handler", f"{sys.executable} -m dolomedes lamps.py"]
+    extracted = harness.dolomedes("extract", "--rules", "rules.yaml", *handler, *Path("dolomedes-out").glob("warc/*.gz"))
+    assert extracted.count("Lamp") == 4
+    del site.routes["/p0"]
+    site.routes["/p1"] = html("<h1>Lamp 1</h1><b>9</b>")
+    run = dolomedes.crawl(site.url(), listing, refresh=True, **options)
+    assert sorted((item.change, item.data) for item in run) == [("changed", {"name": "Lamp 1", "price": 9}), ("gone", {})]
+    assert sorted(run.to_pandas()["price"]) == sorted(run.to_arrow()["price"].to_pylist()) == [2.5, 3.5, 9]
+    site.routes["/"] = html("Maintenance")
+    with pytest.warns(IncompleteWarning, match="listing_broken"):
+        assert list(dolomedes.crawl(site.url(), listing, refresh=True, **options)) == []
+
+
+def test_undeclared_fields_have_drift_and_reach_a_table():
+    site = shop(12)
+
+    def parse(page):
+        if name := page.css("h1::text").get():
+            yield {"name": name, "price": page.css("b::text").get()}
+
+    dolomedes.crawl(site.url(), parse, sink="csv", **LOCAL).wait()
+    with next(Path("dolomedes-out").rglob("parse.csv")).open(encoding="utf-8-sig") as file:
+        assert len({json.loads(row["_data"])["name"] for row in csv.DictReader(file)}) == 12
+    site.routes |= {f"/p{n}": html(f"<h1>Lamp {n}</h1>") for n in range(12)}
+    with pytest.warns(IncompleteWarning, match="`price` has a value in 0 of 12"):
+        dolomedes.crawl(site.url(), parse, sink="csv", refresh=True, **LOCAL).wait()
+
+
+def test_a_callback_reads_the_rendered_page():
+    site = Site({"/": html("<script>document.write('<h1>La' + 'mp</h1>')</script>")})
+
+    def parse(page):
+        return {"name": page.css("h1::text")[0].get()}
+
+    assert names(dolomedes.scrape(site.url(), parse, render="auto", **LOCAL).items) == ["Lamp"]
+
+
+def test_scrape_follows_redirects_and_names_a_failure():
+    site = Site({"/": harness.redirect("/new"), "/new": html("<h1>Lamp</h1><a href=/other>Other</a>")})
+    page = dolomedes.scrape(site.url(), **LOCAL)
+    assert (page.url, page.content.splitlines()[0]) == (site.url("/new"), "# Lamp") and not os.listdir()
+    with pytest.raises(DolomedesError, match="404"):
+        dolomedes.scrape(site.url("/missing"), **LOCAL)
+
+
+@pytest.mark.parametrize(
+    ("options", "error", "text"),
+    [
+        ({"dely": 0}, TypeError, "did you mean delay"),
+        ({"delay": 2}, TypeError, "delay='2s'"),
+        ({"concurrency": 0}, DolomedesError, "--concurrency must be"),
+        ({"parse": lambda page: None}, TypeError, "with a name"),
+        ({"rules_text": "rules: [{name: a, call: shop.parse}]"}, DolomedesError, "--handler shop=COMMAND"),
+        ({"rules_text": "rules: [{name: a, call: system}]", "callbacks": [lamp]}, DolomedesError, "no function `system`, only: lamp"),
+        ({"rules_text": "rules: [{name: a, call: a}]", "handler": "exit 1"}, DolomedesError, "does not start"),
+    ],
+)
+def test_a_mistake_is_named_before_any_request(options, error, text):
+    site = shop()
+    with pytest.raises(error, match=text):
+        dolomedes.crawl(site.url(), **{**LOCAL, **options}).wait()
+    assert not site.log
+
+
+def test_only_the_operator_names_a_handler():
+    server, site = serve(), shop()
+    server.call("PUT", "/v1/jobs/a", {"seeds": [site.url()], "options": {"handler": ["touch ran"]}}).refused(400, "handler")
+    job = dolomedes.Cluster(server.url).submit("lamps", site.url(), listing, handler="shop")
+    with pytest.raises(DolomedesError, match="--handler shop=COMMAND"):
+        job.wait()
+    assert not site.log
