@@ -1,12 +1,15 @@
 """Crawls on this machine."""
 
+import io
 import json
+import marshal
 import os
 import pickle
 import shlex
 import subprocess
 import sys
 import tempfile
+import types
 import warnings
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing
@@ -30,8 +33,18 @@ POLL_SECONDS = 0.05
 def pickled(callbacks: Callbacks) -> bytes:
     import cloudpickle
 
+    class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+        def reducer_override(self, value: object) -> Any:
+            # cloudpickle drops the file name of code, without which a traceback shows no source.
+            if isinstance(value, types.CodeType):
+                return marshal.loads, (marshal.dumps(value),)
+            return super().reducer_override(value)
+
+    buffer = io.BytesIO()
+    pickle.dump([os.path.abspath(path) for path in sys.path], buffer)
     try:
-        return pickle.dumps([os.path.abspath(path) for path in sys.path]) + bytes(cloudpickle.dumps(callbacks))
+        Pickler(buffer).dump(callbacks)
+        return buffer.getvalue()
     except (TypeError, pickle.PicklingError) as error:
         raise DolomedesError(
             f"the callbacks use a value that cannot be copied to their processes ({error}); "
@@ -47,6 +60,7 @@ class Crawl:
         self._spider = spider
         self._options = options
         self._strict = strict
+        self._reports = True
         self._summary: Summary | None = None
         self._first = 0
         self.out = Path(options["out"])
@@ -95,7 +109,8 @@ class Crawl:
             counts = self._summary.record
             verdict = "complete" if self._summary.complete else "incomplete"
             print(f"{counts['pages']} pages, {counts['failed']} failed, in {self.out}: {verdict}", file=sys.stderr)
-        self._summary.report(self._strict)
+        if self._reports:
+            self._summary.report(self._strict)
 
     def _start(self, stack: ExitStack) -> Crawler:
         arguments = flags(self._options)
@@ -201,10 +216,12 @@ def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptio
         chosen: dict[str, Any] = {"content": "markdown", "metadata": True, "scope": "any", "no_sitemaps": True}
         chosen |= {"keep_tracking": True, "max_attempts": 2, "quiet": True, **options}
         run = crawl(url, parse, out=f"{directory}/out", data_dir=f"{directory}/data", max_depth=0, **chosen)
+        run._reports = False
         items = list(run)
         pages = list(run.pages())
     page = max(pages, key=lambda page: int(page.record["hops"]))
     if page.error is not None:
         raise DolomedesError(": ".join([page.url, page.error, *page.record["notes"]]))
+    run.summary.report(run._strict)
     page.items.extend(items)
     return page

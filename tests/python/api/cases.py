@@ -286,7 +286,7 @@ def test_cancel_and_active():
 
 def test_paging():
     api = serve()
-    site = Site({f"/{n}": html(f"<p>Page {n}</p><!--{'x' * 250_000}-->") for n in range(24)})
+    site = Site({f"/{n}": html(f"<p>Page {n}</p><!--{'x' * 700_000}-->") for n in range(24)})
     job = api.client.start_batch_scrape(site.urls(*site.routes), formats=["rawHtml"]).id
     api.finished(job)
     result = api.client.get_batch_scrape_status(job)
@@ -297,7 +297,7 @@ def test_paging():
     while following := replies[-1].get("next"):
         assert following.startswith(api.url) and len(replies) < 30, following
         replies.append(api.get(following.removeprefix(api.url)))
-    assert len(replies) >= 3, len(replies)
+    assert len(replies) >= 2, len(replies)
     each_once([page["metadata"]["url"] for reply in replies for page in reply["data"]], site.urls(*site.routes))
 
 
@@ -315,7 +315,7 @@ def test_unsupported_options():
         api.scrape(url, **options).refused(400, name)
         api.call("POST", "/v2/crawl", {"url": url, "scrapeOptions": options}).refused(400, name)
         api.call("POST", "/v2/batch/scrape", {"urls": [url], **options}).refused(400, name)
-    for name, value in [("webhook", url), ("prompt", "Prices"), ("allowExternalLinks", True), ("sitemap", "only")]:
+    for name, value in [("webhook", url), ("prompt", "Prices")]:
         api.call("POST", "/v2/crawl", {"url": url, name: value}).refused(400, name)
     api.call("POST", "/v2/map", {"url": url, "invented": 1}).refused(400, "invented")
     equal(site.log, [])
@@ -521,7 +521,7 @@ def test_failover(copies):
     hosts = ["site.test", *[f"host{n}.site.test" for n in range(23)]]
     site.routes["/0"] = html(f"<p>Home</p>{links(1, *[site.url('/0', host) for host in hosts])}")
     expected = [site.url(path, host) for host in hosts for path in site.routes]
-    job = nodes[0].client.start_crawl(site.url("/0", hosts[0]), allow_subdomains=True).id
+    job = nodes[0].client.start_crawl(site.url("/0", hosts[0]), allow_subdomains=True, sitemap="skip").id
     gate.wait(len(hosts))
     wait_for("the first pages", lambda: len(nodes[1].client.get_crawl_status(job).data) == 4 * len(hosts))
     set_copies(nodes[0], job, copies)

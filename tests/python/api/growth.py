@@ -31,7 +31,7 @@ class Comparison:
             return [] if old == new or accepts_more else [f"{at}: {old} became {new}"]
         if "$ref" in old or "$ref" in new:
             return self.references(old, new, at)
-        if self.is_input and "anyOf" in new and "anyOf" not in old and new.keys() - ANNOTATIONS == {"anyOf"}:
+        if self.is_input and new.keys() - ANNOTATIONS == {"anyOf"} != old.keys() - ANNOTATIONS:
             old = {"anyOf": [old]}
         found = []
         for keyword in sorted((old.keys() | new.keys()) - ANNOTATIONS):
