@@ -24,3 +24,6 @@ mod schedule;
 pub mod seeds;
 pub mod stages;
 pub mod status;
+
+#[doc(hidden)]
+pub use reconcile::history::rounds_checkpoint;

@@ -30,6 +30,7 @@ struct Rule {
     /// The highest number of successes in a sample since the last warning.
     best: u32,
     has_unchanged_items: bool,
+    may_be_idle: bool,
     duplicates: u64,
 }
 
@@ -40,6 +41,13 @@ impl Health {
         names.for_each(|name| self.rules.entry(name.to_owned()).or_default().active = true);
         if self.rules.len() > MAX_RULES {
             self.rules.retain(|_, rule| rule.active);
+        }
+    }
+
+    /// Does not report this rule for having had no page, as a callback may in a resumed run.
+    pub fn allow_idle(&mut self, name: &str) {
+        if let Some(rule) = self.rules.get_mut(name) {
+            rule.may_be_idle = true;
         }
     }
 
@@ -118,6 +126,7 @@ impl Rule {
         let problem = match (pages, items) {
             _ if self.offered == 0 => return None,
             (_, 0) if self.has_unchanged_items => return None,
+            (0, _) if self.may_be_idle => return None,
             (0, _) => "has matched no page; check its `match`",
             _ if empty == pages => "has produced no item; check its selectors",
             (_, 1..) if missing_required == items => {

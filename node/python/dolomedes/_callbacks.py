@@ -164,6 +164,8 @@ class Callbacks:
             code.update(source.encode() if source else function.__code__.co_code)
             helpers = only_called(source)
             for name, value in references(callback, function):
+                if isinstance(value, str | int | float):
+                    code.update(f"{name}={value!r}".encode())
                 other = function_of(value)
                 if other is None or other.__module__.partition(".")[0] == __package__:
                     continue

@@ -186,6 +186,10 @@ class Job:
     def why(self, url: str) -> dict[str, Any]:
         return dict(json.loads(self._cluster._call("GET", f"{self._path}/why?{urlencode({'url': url})}")))
 
+    def refresh(self) -> None:
+        """Starts a new round, which also repeats the pages that have failed."""
+        self._cluster._call("POST", f"{self._path}/refresh", {})
+
     def pause(self) -> None:
         self._cluster._call("PUT", f"{self._path}/state", {"state": "paused"})
 

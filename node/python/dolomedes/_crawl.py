@@ -11,6 +11,7 @@ import sys
 import tempfile
 import types
 import warnings
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -24,7 +25,7 @@ from ._page import Callback
 from ._process import Crawler, MemoryFile, binary
 from ._results import Document, Item, Summary, to_arrow, to_pandas
 from ._spider import Spider, Start, prepare
-from ._tail import Tail
+from ._tail import LOOP_END, ROUND_START, Tail
 from ._worker import MARKER
 
 POLL_SECONDS = 0.05
@@ -73,7 +74,7 @@ class Crawl:
     def __iter__(self) -> Iterator[Item]:
         """Yields the committed items: first those of earlier runs, then the others as they come.
 
-        A recrawl starts after the last item of the last loop that ran to its end.
+        A recrawl starts after the last item of the last loop that ran to its end. Any other loop after it starts there too.
         """
         self._has_started = True
         tail = Tail(self.out / "items.jsonl")
@@ -89,8 +90,9 @@ class Crawl:
             if crawler.has_output.is_set():
                 # A second loop over this crawl resumes it.
                 self._options.pop("fresh", None)
+            tail.seek_bookmark(LOOP_END if is_recrawl else ROUND_START)
             if is_recrawl:
-                tail.seek_bookmark()
+                tail.save_bookmark(ROUND_START)
             self._first = tail.offset
             while crawler.has_output.is_set():
                 has_ended = crawler.has_ended.wait(POLL_SECONDS)
@@ -99,7 +101,7 @@ class Crawl:
                     break
         if crawler.summary is not None and crawler.summary["end"] != "stopped":
             self._summary = Summary.of(crawler.summary)
-            tail.save_bookmark()
+            tail.save_bookmark(LOOP_END)
         failure = crawler.failure()
         if self._summary is None:
             raise failure or DolomedesError("the crawl was stopped; run it again to resume")
@@ -158,8 +160,19 @@ class Crawl:
             if ended.returncode:
                 raise DolomedesError(ended.stderr.removeprefix("dolomedes: ").strip())
             lines.seek(0)
+            former: Counter[str] = Counter()
             for line in lines:
-                yield Item.of(json.loads(line))
+                item = Item.of(json.loads(line))
+                if rule is None and self._spider.rules is not None and item.rule not in self._spider.callbacks.by_name:
+                    former[item.rule] += 1
+                else:
+                    yield item
+        for name, count in former.items():
+            warnings.warn(
+                f"{count} items of the former callback {name} are left out; rule={name!r} gives them, and fresh=True drops them",
+                RuntimeWarning,
+                stacklevel=2,
+            )
 
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items as a `pyarrow.Table`."""

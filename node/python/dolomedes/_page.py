@@ -28,7 +28,7 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)
     form: Form | None = None
     json: Any = None
-    body: str | None = None
+    body: str | bytes | None = None
     carried: Mapping[str, Any] = field(default_factory=dict)
     """JSON values for the callback, as `page.carried` and as its keyword arguments."""
     priority: int | None = None
@@ -43,7 +43,10 @@ class Request:
         if sum(part is not None for part in (self.form, self.json, self.body)) > 1:
             raise ValueError("a request can have only one of form, json and body")
         headers = {name.lower(): str(value) for name, value in self.headers.items()}
-        body = self.body
+        try:
+            body = self.body.decode() if isinstance(self.body, bytes) else self.body
+        except UnicodeDecodeError:
+            raise ValueError("a request's body must be text in UTF-8") from None
         if self.json is not None:
             body = json.dumps(plain(self.json), separators=(",", ":"))
             headers.setdefault("content-type", "application/json")

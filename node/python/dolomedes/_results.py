@@ -71,7 +71,8 @@ class Summary:
             lines.append(f"  {shortfall['count']} {shortfall['kind']}: {shortfall['cause']}")
             if shortfall["url"]:
                 lines.append(f"    such as {shortfall['url']}")
-            retry = "; then retry the failed pages (retry_failed=True)" if shortfall["retryable"] else ""
+            how = "job.refresh()" if "state" in self.record else "retry_failed=True"
+            retry = f"; then retry the failed pages ({how})" if shortfall["retryable"] else ""
             lines.append(f"    {shortfall['remedy']}{retry}")
         return "\n".join(lines)
 

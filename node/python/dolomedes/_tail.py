@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-BOOKMARK = ".dolomedes-python"
+# The bookmarks of where the last whole loop has ended, and where the latest recrawl has begun.
+LOOP_END = ".dolomedes-python"
+ROUND_START = ".dolomedes-python-round"
 # The bytes before a bookmark that show whether the file is still the same.
 WITNESS_BYTES = 4096
 
@@ -34,14 +36,14 @@ class Tail:
             file.seek(start)
             return f"{offset} {hashlib.sha256(file.read(offset - start)).hexdigest()}"
 
-    def save_bookmark(self) -> None:
+    def save_bookmark(self, name: str) -> None:
         if self.path.exists():
-            self.path.with_name(BOOKMARK).write_text(self._mark(self.offset))
+            self.path.with_name(name).write_text(self._mark(self.offset))
 
-    def seek_bookmark(self) -> None:
+    def seek_bookmark(self, name: str) -> None:
         """Stays at the start if there is no valid one."""
         try:
-            mark = self.path.with_name(BOOKMARK).read_text()
+            mark = self.path.with_name(name).read_text()
             offset = int(mark.partition(" ")[0])
             if mark == self._mark(offset):
                 self.offset = offset

@@ -25,6 +25,10 @@ pub const DEFAULT_HANDLER: &str = "default";
 /// Of the items of a rule without `fields`. Further names are not checked for drift.
 pub const MAX_COUNTED_FIELDS: usize = 200;
 
+/// The remark on a page that has made such a request.
+pub const READ_TWICE: &str = "a link with carried values is also followed without them, so its items come twice; give it a \
+                              callback of its own, or follow only what callbacks yield (`follow_only`)";
+
 /// The function that a rule calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
@@ -214,6 +218,13 @@ impl RuleSet {
     }
 }
 
+/// Whether the plain link to the same URL would reach the same rule.
+fn runs_twice(set: &RuleSet, planned: &Planned) -> bool {
+    let request = &planned.request;
+    let is_named = set.rules.iter().any(|rule| rule.is_named && request.rules.contains(&rule.name));
+    planned.is_link && request.method.is_none() && !request.carried.is_empty() && !is_named
+}
+
 impl<'a> Evaluator<'a> {
     /// Takes the answer to a rule's call.
     pub(super) fn take_answer(
@@ -229,7 +240,11 @@ impl<'a> Evaluator<'a> {
         // A function may read anything, so the same body can give other results.
         self.document.depends_on_headers.set(true);
         for asked in &answer.requests {
-            found.requests.charge(asked.plan(&set.rules, Some(&call.handler))?, self.document)?;
+            let planned = asked.plan(&set.rules, Some(&call.handler))?;
+            if !set.follow_only && runs_twice(set, &planned) {
+                self.document.remark.set(Some(READ_TWICE));
+            }
+            found.requests.charge(planned, self.document)?;
         }
         for item in &answer.items {
             let mut outcome = Outcome::default();

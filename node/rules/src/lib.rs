@@ -44,7 +44,7 @@ mod yaml;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Answer, Asked, Call, DEFAULT_HANDLER, MAX_COUNTED_FIELDS, Object};
+pub use call::{Answer, Asked, Call, DEFAULT_HANDLER, MAX_COUNTED_FIELDS, Object, READ_TWICE};
 pub use chrono::NaiveDate;
 pub use content::{Content, ContentFormat, cleaned, filter};
 pub use document::Page;

@@ -49,7 +49,7 @@ pub(super) fn run(CrawlArgs { options, strict, http, handlers, parent }: CrawlAr
     if parent {
         runtime.spawn(parent::announce_output(watch.clone()));
     }
-    let exit = runtime.block_on(crawl_and_report(config, watch, &http, strict));
+    let exit = runtime.block_on(crawl_and_report(config, watch, &http, strict, parent));
     // Tasks may still hold the engine, whose threads must end before the process does.
     runtime.shutdown_timeout(Duration::from_secs(2));
     exit
@@ -60,9 +60,10 @@ async fn crawl_and_report(
     watch: Arc<Watch>,
     http: &HttpArgs,
     strict: bool,
+    has_parent: bool,
 ) -> anyhow::Result<Exit> {
     let stop = CancellationToken::new();
-    let signalled = tokio::spawn(signals(stop.clone(), watch.clone())?);
+    let signalled = tokio::spawn(signals(stop.clone(), watch.clone(), has_parent)?);
     let server = web::Server::start(http).await?;
     if let Some(server) = &server {
         server.attach(CrawlBackend::new(watch.clone(), &config.job.seeds));
@@ -109,6 +110,7 @@ async fn crawl_and_report(
 fn signals(
     stop: CancellationToken,
     watch: Arc<Watch>,
+    has_parent: bool,
 ) -> anyhow::Result<impl Future<Output = i32> + Send + 'static> {
     let listen = |kind: SignalKind| signal(kind).context("cannot listen for signals");
     let mut interrupt = listen(SignalKind::interrupt())?;
@@ -122,9 +124,9 @@ fn signals(
                 _ = show_hosts.recv() => progress::print_hosts(&watch),
             }
         };
-        dolomedes_telemetry::notice!(
-            "stopping: waiting for requests in flight; press Ctrl-C again to exit immediately"
-        );
+        // A parent also stops the crawl without a Ctrl-C.
+        let advice = if has_parent { "" } else { "; press Ctrl-C again to exit immediately" };
+        dolomedes_telemetry::notice!("stopping: waiting for requests in flight{advice}");
         stop.cancel();
         tokio::spawn(second(interrupt, terminate));
         number

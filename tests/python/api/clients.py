@@ -120,3 +120,34 @@ def test_waits_actions_and_screenshots():
     assert base64.b64decode(page["screenshot"].removeprefix("data:image/png;base64,")).startswith(b"\x89PNG")
     job = server.call("POST", "/v2/batch/scrape", {"urls": [site.url()], "formats": ["rawHtml"], **options}).ok()["id"]
     contains(server.finished(job).data[0].raw_html, ">Late<", ">Clicked<")
+
+
+def test_a_second_round_adds_only_what_has_changed():
+    site = Site({"/": html(links("/a", "/gone")), **pages("/a")})
+    server = serve()
+    rules = {"rules": [{"name": "page", "fields": {"title": {"css": "h1"}}}]}
+    job = server.call("POST", "/v2/crawl", {"url": site.url(), "scrapeOptions": {"rules": rules}}).ok()["id"]
+    server.finished(job)
+    site.routes["/a"] = html("<h1>New</h1>" + links("/b"))
+    site.routes |= pages("/b")
+    server.call("POST", f"/v1/jobs/{job}/refresh", {}).ok()
+    wait_for("the round", lambda: len(server.get(f"/v1/jobs/{job}/rounds")["rounds"]) == 2)
+    server.finished(job)
+    status = server.get(f"/v2/crawl/{job}")
+    found = [(page["metadata"]["url"], page["metadata"].get("change")) for page in status["data"]]
+    each_once(found, zip(site.urls("/", "/a", "/a", "/b"), [None, None, "changed", "new"]))
+    contains(status["warning"], "has run again")
+    equal(len(server.get(f"/v2/crawl/{job}/errors")["errors"]), 1)
+    rounds = server.get(f"/v1/jobs/{job}/rounds")["rounds"]
+    equal([each["rules"]["page"] for each in rounds], [{"items": n, "filled": {"title": n}} for n in (1, 2)])
+    server.call("GET", f"/v2/crawl/{job}?skip=1").refused(400, "next")
+
+
+def test_what_has_no_effect_is_told():
+    site = Site({"/robots.txt": Response("User-agent: *\nDisallow: /private", "text/plain"), **pages("/", "/private")})
+    server = serve()
+    contains(server.scrape(site.url(), render="never", waitFor=10).ok()["data"]["warning"], "waitFor")
+    server.scrape(site.url(), render="never", formats=["screenshot"]).refused(400, "render: never")
+    job = server.call("POST", "/v2/crawl", {"url": site.url("/private")}).ok()["id"]
+    server.finished(job)
+    contains(server.get(f"/v2/crawl/{job}")["error"], "robots.txt disallows")

@@ -42,7 +42,7 @@ async def collect(client, site):
 
 def shop():
     routes = {path: html("<h1>{name}</h1><p class=price>${price}</p>".format(**product)) for path, product in PRODUCTS.items()}
-    return Site({"/": html(f"<article><p>{'café ' * 6_000}</p></article>{links(*routes)}"), **routes})
+    return Site({"/": html(f"<article><h1>Home</h1><p>{'café ' * 6_000}</p></article>{links(*routes)}"), **routes})
 
 
 @pytest.mark.parametrize("mode", ["auto", "legacy"])

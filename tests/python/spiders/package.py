@@ -266,3 +266,35 @@ def test_only_the_operator_names_a_handler():
     with pytest.raises(DolomedesError, match="--handler shop=COMMAND"):
         job.wait()
     assert not site.log
+
+
+def test_a_retry_and_a_renamed_callback_bring_back_no_old_items():
+    site = shop(2)
+
+    def spider(name):
+        def detail(page):
+            yield {"name": page.css("h1::text").get()}
+
+        def parse(page):
+            yield from page.follow_all(css="a", callback=detail)
+
+        detail.__name__ = name
+        return parse
+
+    dolomedes.crawl(site.url(), spider("old"), follow_only=True, **LOCAL).wait()
+    site.routes["/p0"] = html("<h1>Desk</h1>")
+    for options in [{"refresh": True}, {"retry_failed": True}]:
+        run = dolomedes.crawl(site.url(), spider("new"), follow_only=True, **options, **LOCAL)
+        assert names(run) == ["Desk", "Lamp 1"]
+    with pytest.warns(RuntimeWarning, match="2 items of the former callback old"):
+        assert names(run.current_items()) == ["Desk", "Lamp 1"]
+
+
+def test_a_page_that_is_read_twice_and_a_rounded_id_get_warnings(capsys):
+    @dolomedes.rule(fields={"id": int})
+    def parse(page, step=0):
+        yield {"id": 2**60 + 1}
+        yield from page.follow_all(css="a", carried={"step": step + 1})
+
+    dolomedes.crawl(shop(1).url(), parse, sink="parquet", **LOCAL).wait()
+    contains(capsys.readouterr().err, "its items come twice", f"rounds the integer {2**60 + 1}")

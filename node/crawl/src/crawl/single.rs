@@ -180,7 +180,12 @@ impl SinglePage {
     fn new(url: Url, request: Arc<Request>, fetched: Fetched, dom: Option<Dom>, now_ms: u64) -> Self {
         let screenshot = dom.as_ref().and_then(|dom| dom.screenshot.clone());
         let (response, render, notes) = match dom {
-            Some(dom) => (dom.response, Some(dom.record), dom.notes),
+            Some(mut dom) => {
+                for step in &dom.idle_clicks {
+                    dom.notes.push(format!("the step `{step}` has found nothing to click"));
+                }
+                (dom.response, Some(dom.record), dom.notes)
+            }
             None => (fetched, None, Vec::new()),
         };
         let input = Input {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dolomedes_raft::command::shortfalls::Account;
 use dolomedes_rules::{MAX_COUNTED_FIELDS, Profile};
 
+use super::history::RuleRound;
 use crate::model::{contents::RuleContents, shortfall::Kind};
 
 /// Among fewer items, half may go or lack a field by chance.
@@ -83,6 +84,15 @@ impl Counts {
     pub(super) fn expects_items(&self, rule: &Profile, before: &RuleBaseline) -> bool {
         let has_bounds = rule.bounds.min_items.is_some() || rule.bounds.max_items.is_some();
         !rule.fields.is_empty() || rule.calls && (has_bounds || self.items > 0 || before.items > 0)
+    }
+
+    /// `None` for a rule that only makes requests.
+    pub(super) fn for_history(&self, rule: &Profile) -> Option<RuleRound> {
+        let mut filled = self.filled_by_name.clone();
+        for (at, name) in rule.fields.iter().enumerate() {
+            filled.insert(name.clone(), self.filled.get(at).copied().unwrap_or(0));
+        }
+        (!filled.is_empty()).then_some(RuleRound { items: self.items, filled })
     }
 
     fn distinct(&self, rule: &Profile) -> u64 {

@@ -4,6 +4,7 @@
 mod census;
 mod drift;
 mod fate;
+pub(crate) mod history;
 mod pass;
 mod reach;
 

@@ -1,6 +1,6 @@
 //! One reconciliation: scans the pages and the keys, and carries out what the cores decide.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anyhow::{Context as _, bail};
 use dolomedes_items::{Missed, RuleVersion};
@@ -20,6 +20,7 @@ use super::{
     census::{Census, Stock},
     drift::Baseline,
     fate::{self, Fate, Judge},
+    history,
     reach::{Reached, Root},
 };
 use crate::{
@@ -92,10 +93,26 @@ pub(super) async fn run(
     if has_gone {
         pass.remove_gone(&census, &held).await?;
     }
+    pass.record_history(&census).await?;
     pass.conclude(census.shortfalls, &baseline).await
 }
 
 impl Pass<'_> {
+    /// Only a cluster's dashboard shows it.
+    async fn record_history(&self, census: &Census) -> anyhow::Result<()> {
+        if matches!(self.head, Frontier::Embedded(_)) {
+            return Ok(());
+        }
+        let mut rules = BTreeMap::new();
+        for rule in &self.rules.profiles {
+            if let Some(counts) = census.counts.get(&rule.name).and_then(|counts| counts.for_history(rule)) {
+                rules.insert(rule.name.clone(), counts);
+            }
+        }
+        let round = history::Round { round: self.judge.head.round, at_ms: wall_ms(), rules };
+        history::record(&self.head, &self.own.reporter.job, round, self.judge.is_scheduled).await
+    }
+
     /// Visits each page with the position of its queue, until `visit` returns false. Returns whether it came to the end.
     async fn scan_pages(&self, mut visit: impl FnMut(usize, PageEntry) -> bool) -> anyhow::Result<bool> {
         for (shard, frontier) in self.shards.iter().enumerate() {

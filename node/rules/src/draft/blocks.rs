@@ -65,6 +65,7 @@ pub(super) fn rule<'a>(document: &'a Document<'a>) -> Option<Rule> {
         each: Some(format!("css: {}", quote(&survey.selector(document, group)?))),
         fields: parts::fields(document, &samples, parts),
         follow: None,
+        when: None,
     })
 }
 

@@ -54,6 +54,7 @@ pub(super) fn of_json_ld(document: &Document<'_>) -> Vec<Rule> {
             each,
             fields,
             follow: None,
+            when: None,
         }
     };
     kinds.into_iter().map(rule).collect()
@@ -73,6 +74,7 @@ pub(super) fn of_page(root: &Value) -> Rule {
         each: has_array.then(|| format!("json: {}", quote(&largest.path))),
         fields: fields(&if has_array { largest.objects } else { vec![root] }, "", |_| true),
         follow: follow.map(|(_, path, _)| format!("json: {}", quote(&path))),
+        when: None,
     }
 }
 

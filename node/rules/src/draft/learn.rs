@@ -113,11 +113,28 @@ pub fn draft_from_examples(page: &Page<'_>, examples: &[(String, String)]) -> Re
                 })?;
                 rule.fields.push(found.field);
             }
+            rule.when = beyond_heading(&rule.fields);
         }
+    }
+    // A field may be named like a word of the template language.
+    if RuleSet::parse(&outline::write([&rule])).is_err() {
+        rule.when = None;
     }
     let text = outline::write([&rule]);
     RuleSet::parse(&text).map_err(|error| format!("the examples give no valid rule: {error}"))?;
     Ok(text)
+}
+
+/// Nearly every page has a heading, so an item needs one of its other values.
+fn beyond_heading(fields: &[Field]) -> Option<String> {
+    let mut conditions = Vec::new();
+    for field in fields {
+        if !field.selector.contains("h1") && !field.selector.contains("og:title") {
+            let is_variable = field.name.is_ascii() && outline::is_identifier(&field.name);
+            conditions.push(is_variable.then(|| format!("{} is not none", field.name))?);
+        }
+    }
+    (1..fields.len()).contains(&conditions.len()).then(|| conditions.join(" or "))
 }
 
 /// The repeated block of which one has all the examples, and most have such values.

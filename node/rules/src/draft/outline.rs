@@ -18,6 +18,8 @@ pub(super) struct Rule {
     pub each: Option<String>,
     pub fields: Vec<Field>,
     pub follow: Option<String>,
+    /// A condition that leaves out other kinds of pages.
+    pub when: Option<String>,
 }
 
 #[derive(Default)]
@@ -45,6 +47,9 @@ pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
             out.extend(field.kind.map(|kind| format!(", type: {kind}")));
             out.extend((field.is_json && field.kind == Some("number")).then_some(", locale: en"));
             out += &format!("}}  # {}\n", comment(field.failure.as_ref().unwrap_or(&field.sample)));
+        }
+        if let Some(condition) = &rule.when {
+            out += &format!("    when: {}  # Other pages give no item.\n", quote(condition));
         }
         out.extend(rule.follow.iter().map(|link| format!("    follow: [{{{link}}}]  # The next page.\n")));
     }

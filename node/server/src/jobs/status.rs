@@ -134,7 +134,11 @@ impl Jobs {
                 ..problem(SINK, error.unwrap_or_default())
             }));
             let warning = entry.watch.seed_warning().or_else(|| entry.seed_warning.clone());
-            problems.extend(warning.map(|warning| problem(NO_SEED, warning)));
+            if let Some(warning) = warning {
+                let for_job = warning
+                    .replace("pass --ignore-robots --fresh", "submit another job with --ignore-robots");
+                problems.push(problem(NO_SEED, for_job));
+            }
         }
         problems
     }

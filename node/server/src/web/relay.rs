@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use axum::body::{Body, to_bytes};
-use http::{HeaderValue, Request, header};
+use http::{HeaderValue, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
@@ -45,6 +45,9 @@ pub async fn relay(
     let text = String::from_utf8_lossy(&body);
     match serde_json::from_str::<Value>(&text) {
         Ok(reply) if reply.get("jsonrpc").is_some() => Ok(vec![reply]),
+        Ok(_) if status == StatusCode::UNAUTHORIZED => {
+            bail!("the server needs a valid token in DOLOMEDES_TOKEN")
+        }
         Ok(reply) => bail!("the server refuses the request: {}", reply["error"].as_str().unwrap_or_default()),
         Err(_) if status.is_success() => {
             let events = text.lines().filter_map(|line| line.strip_prefix("data:"));

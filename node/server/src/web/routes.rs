@@ -27,7 +27,7 @@ use crate::health::STARTING;
 const API_TIMEOUT: Duration = Duration::from_secs(8);
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// Path, content type and content.
-const ASSETS: [(&str, &str, &str); 27] = [
+const ASSETS: [(&str, &str, &str); 28] = [
     ("/", "text/html; charset=utf-8", include_str!("assets/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
@@ -49,6 +49,7 @@ const ASSETS: [(&str, &str, &str); 27] = [
     ("/run/options.js", SCRIPT, include_str!("assets/run/options.js")),
     ("/run/record.js", SCRIPT, include_str!("assets/run/record.js")),
     ("/run/results.js", SCRIPT, include_str!("assets/run/results.js")),
+    ("/run/rounds.js", SCRIPT, include_str!("assets/run/rounds.js")),
     ("/run/route.js", SCRIPT, include_str!("assets/run/route.js")),
     ("/run/rules.js", SCRIPT, include_str!("assets/run/rules.js")),
     ("/run/settings.js", SCRIPT, include_str!("assets/run/settings.js")),

@@ -263,7 +263,9 @@ fn not_linked(facts: &Facts, notes: &mut Vec<String>) -> Verdict {
     {
         return Verdict::new(State::Skipped, "twin", format!("--fold-twins has replaced it by {twin}"), "");
     }
-    if facts.job_state != QueueState::Finished {
+    if facts.job_state == QueueState::BudgetReached {
+        notes.push("the crawl has stopped at its budget, and a page beyond that may link to it".into());
+    } else if facts.job_state != QueueState::Finished {
         notes.push("the crawl has not finished, so a page may still link to it".into());
     }
     notes.push(
@@ -275,7 +277,7 @@ fn not_linked(facts: &Facts, notes: &mut Vec<String>) -> Verdict {
         .into(),
     );
     notes.push(
-        "nor are links past a limit, such as --max-body; `dolomedes report` counts the incomplete pages"
+        "nor are links past a limit, such as --max-body; `dolomedes report OUT` counts the incomplete pages of a crawl or an exported job"
             .into(),
     );
     let (reason, outlook, remedy) = match facts.out_of_scope {

@@ -12,7 +12,7 @@ use dolomedes_items as items;
 use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion};
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::{ChangeBy, clock::Clock};
-use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem};
+use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem, READ_TWICE};
 use dolomedes_sink::sink::{Catalog, ColumnTypes};
 
 use super::days::Days;
@@ -189,6 +189,9 @@ impl Extractor {
         {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), note.clone());
         }
+        if output.remark == Some(READ_TWICE) {
+            self.watch.warn("rules", &self.job, self.clock.now_ms(), READ_TWICE.to_owned());
+        }
         if !output.duplicates.is_empty() {
             self.watch.stats.rule_health().count_duplicates(&output.duplicates);
         }
@@ -316,6 +319,9 @@ impl Extractor {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), format!("in the rules: {warning}"));
         }
         self.watch.stats.rule_health().set_rules(version.rules.names());
+        for rule in version.profiles.iter().filter(|rule| rule.calls) {
+            self.watch.stats.rule_health().allow_idle(&rule.name);
+        }
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(version));
         Ok(id)
     }

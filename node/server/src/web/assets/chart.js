@@ -25,9 +25,9 @@ function runs(series, key) {
 }
 
 /** `pointer` is a position from 0 to 1 on the time axis, or null. */
-export function chart({ title, key, tone, format, max, period }, series, current, pointer) {
+export function chart({ title, key, tone, format, max, period, time = clock }, series, current, pointer) {
   const end = series.at(-1)?.at_ms ?? Date.now();
-  const start = Math.min(series[0]?.at_ms ?? end, end - MIN_SPAN_MS);
+  const start = Math.min(series[0]?.at_ms ?? end, end - (time === clock ? MIN_SPAN_MS : 1));
   const top = max ?? roundUp(Math.max(...series.map((point) => point[key] ?? 0)));
   const x = (point) => (100 * (point.at_ms - start)) / (end - start);
   const shapes = runs(series, key).map((run) => {
@@ -53,7 +53,7 @@ export function chart({ title, key, tone, format, max, period }, series, current
       "div.chart",
       h("div.y-axis", [top, top / 2, 0].map((tick) => h("span", shapes.length > 0 && format(tick)))),
       plot,
-      h("div.x-axis", h("span", clock(start)), h("span", clock(end))),
+      h("div.x-axis", h("span", time(start)), h("span", time(end))),
     ),
   );
 }

@@ -1,5 +1,7 @@
 //! Firecrawl's crawls and batches. Each is a job named after its id, with the wanted formats in a checkpoint.
 
+use std::collections::HashSet;
+
 use axum::{Extension, Json, extract::Path};
 use dolomedes_crawl::config::resolve;
 use dolomedes_document::url::{Scope, ScopeKind};
@@ -47,10 +49,10 @@ fn is_id(name: &str) -> bool {
 }
 
 /// A request that is repeated with its idempotency key gets the same one.
-pub(super) fn new_id(headers: &HeaderMap, body: &Map<String, Value>) -> Result<String, Error> {
+pub(super) fn new_id(version: u8, headers: &HeaderMap, body: &Map<String, Value>) -> Result<String, Error> {
     let text = |name: &str| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
     if let Some(key) = text("x-idempotency-key").or(text("idempotency-key")).filter(|key| !key.is_empty()) {
-        return Ok(hashed_uuid(&json!([key, text(header::AUTHORIZATION.as_str()), body])));
+        return Ok(hashed_uuid(&json!([version, key, text(header::AUTHORIZATION.as_str()), body])));
     }
     crate::keys::random().map(uuid).map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error))
 }
@@ -111,7 +113,7 @@ pub(super) async fn crawl(
     headers: HeaderMap,
     Body(body): Body,
 ) -> Result<Json<Value>, Error> {
-    let id = new_id(&headers, &body)?;
+    let id = new_id(call.version, &headers, &body)?;
     let mut options = call.options(body)?;
     let (url, webhook) = (options.url()?, call.take_webhook(&mut options, "crawl")?);
     let page = call.page_options(Options(options.take("scrapeOptions")?.unwrap_or_default())).await?;
@@ -130,7 +132,7 @@ pub(super) async fn batch(
     headers: HeaderMap,
     Body(body): Body,
 ) -> Result<Json<Value>, Error> {
-    let id = new_id(&headers, &body)?;
+    let id = new_id(call.version, &headers, &body)?;
     let mut options = Options(body);
     let (ignores_invalid, concurrency) =
         (options.take("ignoreInvalidURLs")?.unwrap_or(true), options.take("maxConcurrency")?);
@@ -165,6 +167,8 @@ pub(super) async fn errors(
     Checked(Path(id)): Checked<Path<String>>,
 ) -> Result<Json<Value>, Error> {
     let (mut errors, mut blocked, mut cursor) = (Vec::new(), Vec::new(), String::new());
+    // A later round repeats them.
+    let mut listed = HashSet::new();
     let skips_tls = call.formats(&id).await.is_ok_and(|formats| formats.skips_tls);
     let warnings = loop {
         let v1::ReadResultsReply { lines, has_more, problems, .. } =
@@ -175,6 +179,7 @@ pub(super) async fn errors(
         {
             let unfollowed = redirect_to.filter(|_| outcome == "redirected" && links.followed == 0);
             match error.or(unfollowed.map(|target| format!("redirects to {target}"))) {
+                Some(_) if !listed.insert(url.clone()) => {}
                 Some(code) if code == "robots" => blocked.push(String::from(url)),
                 Some(code) => {
                     let mut error = [code].into_iter().chain(notes).collect::<Vec<_>>().join(": ");

@@ -13,7 +13,7 @@ use super::flags::Dialect;
 
 pub(super) const STILL_CHECKS_TLS: &str = "certificates are checked despite `skipTlsVerification`";
 /// The keys of `metadata` that a page's own tags must not set.
-const OWN_KEYS: [&str; 7] = ["url", "title", "language", "error", "items", "render", "timezone"];
+const OWN_KEYS: [&str; 8] = ["change", "url", "title", "language", "error", "items", "render", "timezone"];
 
 /// The parts of a document that a caller wants. A crawl keeps it in a checkpoint.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -32,6 +32,8 @@ pub(super) struct Formats {
     /// Whether the start of a crawl is left out, because it does not match the crawl's patterns.
     pub hides_start: bool,
     pub is_batch: bool,
+    /// What each document says about options that have no effect.
+    pub warnings: Vec<String>,
 }
 
 impl Formats {
@@ -96,6 +98,8 @@ pub(super) struct Record {
     pub redirect_to: Option<String>,
     pub requested_url: Option<String>,
     pub hops: u32,
+    /// Set from the second round on.
+    pub change: Option<String>,
     referrer: Option<String>,
     status: Option<u16>,
     title: Option<String>,
@@ -114,9 +118,13 @@ impl Record {
         serde_json::from_slice(line)
     }
 
+    pub(super) fn is_disallowed_seed(&self) -> bool {
+        self.referrer.is_none() && self.error.as_deref() == Some("robots")
+    }
+
     /// Whether a job with these formats shows it as a document.
     pub(super) fn is_document(&self, formats: &Formats) -> bool {
-        if formats.hides_start && self.referrer.is_none() {
+        if formats.hides_start && self.referrer.is_none() || self.change.as_deref() == Some("unchanged") {
             return false;
         }
         match &self.error {
@@ -211,7 +219,10 @@ impl Document {
                 document.set("error", status.map(|status| status.to_string()));
             }
             None => document.warn("this type of file has no content in these formats"),
-            Some(markdown) if formats.is_only_markdown() => document.markdown = Some(markdown),
+            Some(markdown) if formats.is_only_markdown() => {
+                formats.warnings.iter().for_each(|warning| document.warn(warning));
+                document.markdown = Some(markdown);
+            }
             Some(text) => {
                 let media_type = if record.charset.is_some() { "text/html" } else { "text/plain" };
                 let input = Input {
@@ -230,6 +241,7 @@ impl Document {
         document.describe(&record.url, record.status, record.title, record.lang, &record.metadata);
         document.set("sourceURL", record.requested_url.as_deref().unwrap_or(record.url.as_str()));
         document.set("contentType", record.content_type);
+        document.set("change", record.change);
         document
     }
 
@@ -263,6 +275,9 @@ impl Document {
 
     /// Fills in the text formats, and returns the page's metadata if it is wanted.
     fn convert(&mut self, input: &Input, formats: &Formats, wants_metadata: bool) -> Value {
+        for warning in &formats.warnings {
+            self.warn(warning);
+        }
         let filter = || {
             formats
                 .selectors()

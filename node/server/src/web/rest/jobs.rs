@@ -7,6 +7,7 @@ use axum::{
     extract::{Path, Query},
     response::IntoResponse,
 };
+use dolomedes_crawl::rounds_checkpoint;
 use dolomedes_netproto::wire::v1::{
     self, explain_client::ExplainClient, rounds_client::RoundsClient, shortfalls_client::ShortfallsClient,
     times_client::TimesClient,
@@ -25,7 +26,7 @@ use super::{
 };
 use crate::{
     api::{MAX_RESULT_BYTES, add_job_times},
-    jobs::{Changes, Spec, spec::set_options},
+    jobs::{Changes, Spec, rules::Checkpoints as _, spec::set_options},
 };
 
 const SHORTFALLS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -173,6 +174,16 @@ pub(super) async fn refresh(
         })
         .await?;
     Ok(Json(json!({"started": reply.started})))
+}
+
+pub(super) async fn rounds(
+    Extension(call): Extension<Call>,
+    Checked(Path(name)): Checked<Path<String>>,
+) -> Result<Json<Value>, Error> {
+    call.job(&name).await?;
+    let stored = call.get(&rounds_checkpoint(&name)).await?;
+    let rounds: Vec<Value> = serde_json::from_slice(&stored.value).unwrap_or_default();
+    Ok(Json(json!({"rounds": rounds})))
 }
 
 pub(super) async fn delete(

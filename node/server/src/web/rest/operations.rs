@@ -41,6 +41,7 @@ pub(super) fn all() -> Vec<Operation> {
     let mut all = vec![
         operation!(post "/v1/rules/draft" => rules::draft, "Draft rules for a page", Some(draft_request()), with(json!({"text": text()}))),
         operation!(post "/v1/jobs/{name}/refresh" => jobs::refresh, "Start a new round", Some(request(json!({}), &[])), with(json!({"started": flag()}))),
+        operation!(get "/v1/jobs/{name}/rounds" => jobs::rounds, "Count the items of the last rounds", None, with(json!({"rounds": list(json!({"type": "object"}))}))),
         operation!(get "/v1/jobs" => jobs::list, "List jobs", None, with(json!({"jobs": list(named("Job"))}))),
         operation!(get "/v1/jobs/{name}" => jobs::show, "Show a job", None, of("Job")),
         operation!(put "/v1/jobs/{name}" => jobs::submit, "Submit a job", Some(job_request()), of("Job")),

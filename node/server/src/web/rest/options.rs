@@ -30,6 +30,7 @@ const MAX_WAIT_MS: u64 = 60_000;
 const DEFAULT_LIMIT: u64 = 10_000;
 /// Rules with which a crawl follows no link, but reads the sitemaps.
 const SITEMAP_ONLY: &str = "{follow-only: true, sitemaps: true, rules: [{name: page, emit: false, fields: {url: {template: '{{ url }}'}}}]}";
+const WHOLE_PAGE: &str = "a screenshot is a PNG of the whole page, whatever its `viewport` and `quality`";
 const MAX_TAGS: usize = 100;
 /// The fetcher sets these.
 const OWN_HEADERS: [&str; 5] =
@@ -140,7 +141,12 @@ impl PageOptions {
                 "html" => formats.html = true,
                 "rawHtml" => formats.raw_html = true,
                 "links" => formats.links = true,
-                "screenshot" | "screenshot@fullPage" => screenshot = true,
+                "screenshot" | "screenshot@fullPage" => {
+                    screenshot = true;
+                    if !format["viewport"].is_null() || !format["quality"].is_null() {
+                        formats.warnings.push(WHOLE_PAGE.to_owned());
+                    }
+                }
                 other => {
                     let name = redact::excerpt(other);
                     return Err(Error::bad(format!(
@@ -182,8 +188,13 @@ impl PageOptions {
         }
         RenderConfig::parse_steps(&steps).map_err(|error| Error::bad(format!("in `actions`: {error:#}")))?;
         let mut mode = options.take("render")?;
-        if mode == Some(RenderMode::Never) && actions.is_empty() && !screenshot {
-            steps.clear();
+        if mode == Some(RenderMode::Never) {
+            if screenshot || !actions.is_empty() {
+                return Err(Error::bad("`actions` and `screenshot` need a browser; remove `render: never`"));
+            }
+            if steps.pop().is_some() {
+                formats.warnings.push("`waitFor` has no effect with `render: never`".to_owned());
+            }
         } else if screenshot || !actions.is_empty() {
             mode = Some(RenderMode::Always);
         } else if !steps.is_empty() {

@@ -1,6 +1,10 @@
 //! The status and the documents of a crawl or batch.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::{
     Extension, Json,
@@ -35,6 +39,7 @@ const NEVER: &str = "9999-12-31T23:59:59.000Z";
 pub(super) struct Paging {
     #[serde(default)]
     cursor: String,
+    skip: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -132,6 +137,7 @@ impl Call {
         let deadline = Instant::now() + NODE_WAIT;
         let mut redirects = None;
         let mut documents = Vec::new();
+        let mut warnings = BTreeSet::new();
         let mut bytes = 0;
         loop {
             let mut reply = self.results(&job.name, v1::ResultKind::Pages, cursor).await?;
@@ -147,6 +153,16 @@ impl Call {
             lines.last().inspect(|line| cursor.clone_from(&line.cursor));
             bytes += lines.iter().map(|line| line.json.len()).sum::<usize>();
             let mut records = compute(move || records(&lines)).await??;
+            for record in &records {
+                let warning = if record.is_disallowed_seed() {
+                    "robots.txt disallows a start URL; see `robotsBlocked` among the errors"
+                } else if record.change.is_some() {
+                    "the job has run again, so a page has a further document, with `metadata.change`, if it has changed"
+                } else {
+                    continue;
+                };
+                warnings.insert(warning);
+            }
             records.retain(|record| record.is_document(formats));
             let has_aliases = formats.is_batch && counts.done > counts.pages && !records.is_empty();
             if formats.dialect == Dialect::Firecrawl
@@ -159,6 +175,7 @@ impl Call {
             documents.extend(compute(move || convert(records, &formats, redirects.as_deref())).await?);
             // Clients stop at an empty page.
             if !reply.has_more || bytes >= PAGE_BYTES && !documents.is_empty() {
+                reply.problems.extend(warnings.into_iter().map(str::to_owned));
                 return Ok((reply, documents));
             }
         }
@@ -249,10 +266,13 @@ fn convert(records: Vec<Record>, formats: &Formats, redirects: Option<&Redirects
 pub(super) async fn status(
     Extension(call): Extension<Call>,
     Checked(Path(id)): Checked<Path<String>>,
-    Checked(Query(Paging { mut cursor })): Checked<Query<Paging>>,
+    Checked(Query(Paging { mut cursor, skip })): Checked<Query<Paging>>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
     uri: Uri,
 ) -> Result<Response, Error> {
+    if skip.is_some_and(|skip| !matches!(skip.as_str(), "" | "0")) {
+        return Err(Error::bad("`skip` is not supported; request the URL in `next`"));
+    }
     match upgrade {
         Ok(upgrade) => watch::accept(call, id, uri.path().to_owned(), upgrade).await,
         Err(_) => Ok(Json(call.progress(&id, uri.path(), &mut cursor).await?).into_response()),

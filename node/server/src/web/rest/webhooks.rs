@@ -117,7 +117,7 @@ impl Call {
             events = EVENTS.map(str::to_owned).into();
         }
         let metadata = given.take("metadata")?.unwrap_or_default();
-        given.finish()?;
+        given.finish().map_err(|error| Error::bad(format!("in `webhook`: {}", error.text)))?;
         let webhook = Webhook {
             url: url.into(),
             subject: subject.to_owned(),

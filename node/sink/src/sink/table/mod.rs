@@ -91,13 +91,29 @@ fn convert(value: &str, column: &Column, text: &mut String) -> Cell {
     )
 }
 
+/// Warns once if a long integer, such as an id, loses digits.
+fn number(value: &str) -> Option<f64> {
+    /// Any integer of so many digits fits.
+    const EXACT_DIGITS: usize = 15;
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    let number: f64 = value.parse().ok()?;
+    if value.len() > EXACT_DIGITS && value.parse::<i128>().is_ok_and(|exact| exact != number as i128) {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "a table rounds the integer {value}, because its numbers have 15 digits; give that field a text type"
+            );
+        });
+    }
+    Some(number)
+}
+
 #[inline]
 fn scalar(value: &str, kind: Kind, text: &mut String) -> Option<Cell> {
     match kind {
         _ if value == "null" => None,
         Kind::Bool => value.parse().ok().map(Cell::Bool),
         Kind::Integer => value.parse().ok().map(Cell::Integer),
-        Kind::Number => value.parse().ok().map(Cell::Number),
+        Kind::Number => number(value).map(Cell::Number),
         Kind::Time => time(&json::text(value)).map(|time| Cell::Time(time.and_utc().timestamp_millis())),
         Kind::Text => {
             let start = text.len();

@@ -6,6 +6,7 @@ import { fill, notice } from "./controls.js";
 import { createView } from "./create.js";
 import { homeView } from "./home.js";
 import { itemsView, pagesView } from "./results.js";
+import { roundsView } from "./rounds.js";
 import { jobLink } from "./route.js";
 import { rulesView } from "./rules.js";
 import { settingsView } from "./settings.js";
@@ -15,6 +16,7 @@ const TABS = [
   { id: "", label: "Activity" },
   { id: "pages", label: "Pages", view: pagesView },
   { id: "items", label: "Items", view: itemsView },
+  { id: "rounds", label: "Rounds", view: roundsView },
   { id: "rules", label: "Rules", view: rulesView },
   { id: "why", label: "Why?", view: whyView },
   { id: "settings", label: "Settings", view: settingsView },

@@ -172,7 +172,11 @@ pub(super) fn all() -> Vec<Tool> {
             true,
             "Gives a job's state, its counts, and whether its result is complete.",
         ),
-        tool::<Results>("job_results", true, "Gives a job's items, or its pages if it has no rules."),
+        tool::<Results>(
+            "job_results",
+            true,
+            "Gives a job's items, or its pages if it has no rules. Later rounds add only what is new or changed.",
+        ),
         tool::<Why>("why", true, "Explains why a job has fetched a URL, or has not."),
         tool::<Name>("cancel_job", false, "Stops a job for good, and keeps its results."),
     ]
@@ -238,7 +242,10 @@ fn with_status(mut result: Value, page: &mut Value) -> Value {
     for (key, own) in [("url", "url"), ("status", "statusCode"), ("title", "title")] {
         result[key] = page["metadata"][own].take();
     }
-    result["warning"] = page["warning"].take();
+    result["warning"] = page["warning"]
+        .as_str()
+        .map(|text| text.replace("`includeTags` select", "`selector` selects"))
+        .into();
     shorten(&mut result["title"], 500);
     result
 }
@@ -250,6 +257,9 @@ async fn read_page(
     let format = format.unwrap_or_else(|| "markdown".to_owned());
     if !["markdown", "html", "rawHtml", "links"].contains(&format.as_str()) {
         return Err(Error::bad("`format` must be markdown, html, rawHtml or links"));
+    }
+    if selector.is_some() && !["markdown", "html"].contains(&format.as_str()) {
+        return Err(Error::bad("`selector` needs the format markdown or html, which also have the links"));
     }
     let tags = Vec::from_iter(selector);
     let request =
@@ -265,7 +275,7 @@ async fn read_page(
 async fn start(call: Call, start: Start) -> Result<Value, Error> {
     let name = match start.name {
         Some(name) => name,
-        None => crawls::new_id(&http::HeaderMap::new(), &serde_json::Map::new())?,
+        None => crawls::new_id(call.version, &http::HeaderMap::new(), &serde_json::Map::new())?,
     };
     if start.scope.as_ref().is_some_and(|scope| !["host", "domain", "prefix"].contains(&scope.as_str())) {
         return Err(Error::bad("`scope` must be host, domain or prefix"));
@@ -288,6 +298,10 @@ async fn status(call: Call, Status { job, wait_seconds }: Status) -> Result<Valu
         tokio::time::sleep(RETRY_DELAY).await;
     }
     let Json(mut shown) = jobs::show(Extension(call), Checked(Path(job))).await?;
+    if shown["state"] == "finished" && shown["counts"]["pages"] == 0 {
+        shown["error"] = "the job has got no page; `why` explains a start URL".into();
+        shown["complete"] = false.into();
+    }
     let kept = ["name", "state", "counts", "budget_reached", "complete", "shortfalls", "waiting", "error"];
     Ok(kept.into_iter().map(|key| (key.to_owned(), shown[key].take())).collect())
 }
@@ -301,18 +315,23 @@ async fn results(call: Call, Results { job: name, pages, mut cursor }: Results) 
     let reply = call.results(&name, kind, &cursor).await?;
     let mut rows = Vec::new();
     let mut bytes = 0;
+    let mut has_more = reply.has_more;
     for line in &reply.lines {
         let record: Value = serde_json::from_slice(&line.json).map_err(Error::bad)?;
+        if record["change"] == "unchanged" {
+            cursor.clone_from(&line.cursor);
+            continue;
+        }
         let mut row = if kind == v1::ResultKind::Items { brief_item(&record) } else { brief_page(&record) };
         fit(&mut row);
         bytes += row.to_string().len();
         if bytes > PAGE_BYTES && !rows.is_empty() {
+            has_more = true;
             break;
         }
         rows.push(row);
         cursor.clone_from(&line.cursor);
     }
-    let has_more = reply.has_more || rows.len() < reply.lines.len();
     let list = call.shortfalls(&name).await;
     Ok(json!({
         key: rows,
@@ -335,7 +354,7 @@ fn brief_item(line: &Value) -> Value {
 }
 
 fn brief_page(line: &Value) -> Value {
-    brief(line, &["url", "status", "error", "redirect_to", "title", "content", "notes"])
+    brief(line, &["url", "status", "error", "redirect_to", "title", "content", "notes", "change"])
 }
 
 /// Cuts the texts of a row that alone is larger than a result, and says so.
