@@ -2,10 +2,11 @@
 """Compares the cookbook's catalog recipe with its Scrapy spider, in items per CPU-second and peak memory.
 
 Both crawl the cookbook's site on loopback in turn, with Scrapy's default concurrency per host and no delay. Only the
-crawler's process is measured, including its start. Needs Linux, and a Python that has Scrapy.
+crawler's processes are measured, including their start. Needs Linux, and a Python that has Scrapy.
 """
 
 import argparse
+import ctypes
 import json
 import os
 import re
@@ -24,6 +25,12 @@ ROOT = Path(__file__).resolve().parents[2]
 COOKBOOK = ROOT / "tests/python/cookbook"
 ITEMS = "items.jsonl"
 TIMEOUT_SECONDS = 1800
+PR_SET_CHILD_SUBREAPER = 36
+PORTED = """
+import sys, dolomedes, ported
+for item in dolomedes.crawl(**ported.spider("catalog", sys.argv[1]), per_host=int(sys.argv[2]), delay=0, allow_net="127.0.0.0/8", out=".", quiet=True):
+    pass
+"""
 ENVIRONMENT = {
     name: value
     for name, value in os.environ.items()
@@ -60,8 +67,13 @@ def scrapy_per_host() -> int:
     return int(ended.stdout)
 
 
+def children() -> set[int]:
+    return set(map(int, Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()))
+
+
 def measure(name: str, command: list[str], directory: Path) -> Figures:
     directory.mkdir()
+    servers = children()
     with subprocess.Popen(command, cwd=directory, env=ENVIRONMENT, stdout=subprocess.DEVNULL) as crawler:
         timeout = threading.Timer(TIMEOUT_SECONDS, crawler.kill)
         timeout.daemon = True
@@ -75,7 +87,10 @@ def measure(name: str, command: list[str], directory: Path) -> Figures:
         sys.exit(f"{name} exited with code {crawler.returncode}")
     with (directory / ITEMS).open("rb") as lines:
         count = sum(1 for _ in lines) or sys.exit(f"{name} gave no item")
-    rate = count / (usage.ru_utime + usage.ru_stime)
+    seconds = usage.ru_utime + usage.ru_stime
+    while orphans := children() - servers:
+        seconds += sum(os.wait4(orphans.pop(), 0)[2][:2])
+    rate = count / seconds
     print(f"{name}: {rate:.0f} items per CPU-second", file=sys.stderr)
     return {"items": count, "items_per_cpu_second": rate, "peak_memory_mib": usage.ru_maxrss / 1024}
 
@@ -103,12 +118,15 @@ def main() -> None:
     parser.add_argument("binary", help="path of the dolomedes binary")
     parser.add_argument("--scale", type=int, default=160, help="size of the catalog, in 125 products (default: 160)")
     parser.add_argument("--rounds", type=int, default=3, help="pairs of crawls; medians are reported (default: 3)")
+    parser.add_argument("--python", action="store_true", help="run the spider's port to callbacks, and not the recipe")
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     args = parser.parse_args()
     if args.scale < 1 or args.rounds < 1:
         parser.error("--scale and --rounds must be at least 1")
     binary = os.path.abspath(shutil.which(args.binary) or sys.exit(f"cannot run {args.binary}; check the path"))
     per_host = scrapy_per_host()
+    # Workers that outlive the crawler are counted too.
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)
 
     ours, theirs = [], []
     with tempfile.TemporaryDirectory(prefix="dolomedes-bench-") as scratch, site(args.scale) as origin:
@@ -116,6 +134,9 @@ def main() -> None:
         rules.write_text(recipe(origin), encoding="utf-8")
         options = ["--allow-net", "127.0.0.0/8", "--delay", "0", "--per-host", str(per_host), "--out", ".", "--quiet"]
         dolomedes = [binary, "crawl", "--rules", str(rules), *options]
+        if args.python:
+            settings = [f"DOLOMEDES_BIN={binary}", f"PYTHONPATH={ROOT / 'node/python'}:{COOKBOOK}"]
+            dolomedes = ["env", *settings, sys.executable, "-c", PORTED, origin, str(per_host)]
         scrapy = [sys.executable, str(COOKBOOK / "spiders.py"), "catalog", origin, ITEMS]
         directories = [(Path(scratch, f"dolomedes-{n}"), Path(scratch, f"scrapy-{n}")) for n in range(args.rounds)]
         for our_directory, their_directory in directories:

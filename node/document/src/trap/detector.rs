@@ -103,7 +103,7 @@ struct State {
 pub struct Detector {
     rules: TrapRules,
     state: Mutex<State>,
-    /// Whether any pattern has reached [`WAITING_RUN`]. Until then, links need no lookup.
+    /// Whether any pattern has reached [`WAITING_RUN`].
     has_waiting: AtomicBool,
 }
 
@@ -146,11 +146,18 @@ impl Detector {
 
     /// Whether a link on `page` should wait behind the other URLs of its host.
     pub fn should_wait(&self, page: &Url, link: &Url) -> bool {
-        if self.is_suspicious(link) || filters::is_view_of(page, link) {
-            return true;
-        }
+        self.is_suspicious(link) || filters::is_view_of(page, link)
+    }
+
+    /// Whether any pattern [is spent](Self::is_spent). Until then, links need no lookup.
+    pub fn has_spent_patterns(&self) -> bool {
         self.has_waiting.load(Relaxed)
-            && self.counter(pattern::with_names(link, &pattern::of(link))).stale_run >= WAITING_RUN
+    }
+
+    /// Whether the pattern of a link has stopped yielding, so that it should wait too. Ask after its page is observed, which
+    /// may revive the pattern.
+    pub fn is_spent(&self, link: &Url) -> bool {
+        self.counter(pattern::with_names(link, &pattern::of(link))).stale_run >= WAITING_RUN
     }
 
     fn is_suspicious(&self, url: &Url) -> bool {

@@ -485,8 +485,16 @@ impl LinkCollector<'_> {
             data: self.follow.data_hash,
             is_secondary: is_secondary(self.source.url, self.record),
         };
-        let Some(stale) = traps.observe(&page) else { return };
+        let stale = traps.observe(&page);
         let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
+        if self.task.kind == TaskKind::Page && traps.has_spent_patterns() {
+            for message in &mut self.outlinks {
+                if message.priority > 0 && target(message).is_some_and(|link| traps.is_spent(&link)) {
+                    message.priority = 0;
+                }
+            }
+        }
+        let Some(stale) = stale else { return };
         let Some(links) = self.outlinks.iter().map(target).collect::<Option<Vec<Url>>>() else { return };
         let reasons = traps.check(&page, &stale, &links);
         for ((message, reason), link) in

@@ -23,7 +23,7 @@ function ruleCharts(name, rounds) {
 }
 
 export async function roundsView({ job }) {
-  const { rounds } = await request("GET", jobPath(job, "/rounds"));
+  const { rounds } = await request("GET", jobPath(job.name, "/rounds"));
   const names = new Set(rounds.flatMap(({ rules }) => Object.keys(rules)));
   if (names.size === 0) return card("Rounds", empty("A job with rules gets a point here at the end of each round"));
   return card("Rounds", [...names].map((name) => ruleCharts(name, rounds)), plural(rounds.length, "round"));
