@@ -108,11 +108,14 @@ def test_a_port_gives_the_items_of_scrapy_through_kills(name, python):
         wait_for("more requests", lambda: sites.requests >= wanted or script.poll() is not None)
         if script.poll() is not None:
             # A short crawl is killed in a new beginning.
-            assert comparable((directory / "printed").read_text(), directory / "dolomedes-out") == expected, (directory / "log").read_text()
+            assert script.returncode == 0, (directory / "log").read_text()
+            assert comparable((directory / "printed").read_text(), directory / "dolomedes-out") == expected
             for state in ["dolomedes-data", "dolomedes-out"]:
                 shutil.rmtree(directory / state)
+            before = sites.requests
             script = start()
-            wait_for("the crawler", lambda: len(family(script.pid)) > 2)
+            # A handler that dies before its first message is an error of the start.
+            wait_for("the first request", lambda: sites.requests > before)
         processes = family(script.pid)
         # The script, the crawler, or a worker.
         victim = processes[min([0, 1, 99][kill % 3], len(processes) - 1)]
@@ -137,7 +140,8 @@ def test_the_ports_run_on_three_nodes_through_a_kill(python, monkeypatch):
         monkeypatch.setenv(variable, python[1].get(variable, ""))
     nodes = three_nodes("--handler", f"shop={python[0]} -m dolomedes {directory}/ported.py", "--handler-workers", "1")
     client = f"""
-import json, sys, dolomedes, ported
+import json, os, sys, dolomedes, ported
+ported.LOGIN["login"]["password"] = os.environ[ported.LOGIN["login"].pop("password-env")]
 cluster = dolomedes.Cluster(*{[node.url for node in nodes]})
 job = cluster.submit(sys.argv[1], **ported.spider(sys.argv[1], {sites.url!r}), handler="shop")
 for item in job:
