@@ -168,6 +168,9 @@ pub(super) struct Document<'a> {
     pub depends_on_headers: Cell<bool>,
     /// A note that reports no loss.
     pub remark: Cell<Option<&'static str>>,
+    /// See [`crate::content::sample`], and whether it will be needed.
+    pub sample: OnceCell<String>,
+    pub wants_sample: bool,
     pub format: Format,
     pub work: Budget,
     pub output: Budget,
@@ -200,6 +203,8 @@ impl<'a> Document<'a> {
             headers: None,
             depends_on_headers: Cell::new(false),
             remark: Cell::new(None),
+            sample: OnceCell::new(),
+            wants_sample: false,
             format: page.format(),
             work: Budget::new(
                 MAX_WORK,

@@ -76,6 +76,7 @@ pub fn extract_visit(
     let storage = Storage::default();
     let mut document = Document::new(*page, &storage);
     (document.headers, document.today) = (visit.headers, visit.today);
+    document.wants_sample = wants_metadata;
     let mut results = rules.map(|rules| apply(&document, visit, rules)).unwrap_or_default();
     results.extraction.content = content.and_then(|content| content::render(&document, content));
     results.remark = document.remark.get();

@@ -1,15 +1,14 @@
 //! Finds the line numbers of code blocks, in their lines or in a column beside them.
 
-use std::collections::HashSet;
-
 use ego_tree::{NodeId, iter::Edge};
+use rustc_hash::FxHashSet;
 
 use super::{Gap, tag, view::Ref};
 use crate::html::attribute;
 
 /// The elements below `root` that only number lines.
-pub(super) fn find(root: Ref<'_>) -> HashSet<NodeId> {
-    let mut found = HashSet::new();
+pub(super) fn find(root: Ref<'_>) -> FxHashSet<NodeId> {
+    let mut found = FxHashSet::default();
     let mut block = None;
     for edge in root.traverse() {
         match edge {

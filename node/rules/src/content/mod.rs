@@ -20,6 +20,8 @@ use super::budget::MAX_OUTPUT;
 use super::document::{Document, Format, Node};
 use super::output::escaped_size;
 
+/// Bytes of text from which the language is detected.
+pub(super) const SAMPLE: usize = 2 << 10;
 const TRUNCATED: &str = "the page's output exceeded 16 MiB; the content was truncated";
 const UNCERTAIN: &str = "no main content stands out, so most of the page is kept";
 
@@ -70,6 +72,9 @@ fn of_page(document: &Document<'_>, content: Content) -> String {
     let mut views = Vec::new();
     if content.main {
         let main = main::find(&html);
+        if document.wants_sample {
+            document.sample.get_or_init(|| sample_of(&main.views));
+        }
         // Plain text cannot mark a heading, so it does not repeat one that is in the record's `title`.
         let is_text = content.format == ContentFormat::Text;
         views.extend(main.title.filter(|title| !(is_text && is_in_title(&html, &text::render(title)))));
@@ -131,9 +136,19 @@ pub(super) fn of_field<'a>(
     Ok(if is_markdown { markdown::render(document, &View::of(root)) } else { text::render(&View::of(root)) })
 }
 
-/// The text of a page's main content.
-pub(super) fn main_text(document: &Document<'_>) -> String {
-    of_page(document, Content { format: ContentFormat::Text, main: true })
+/// The start of the text of a page's main content. That is not searched again if it has been rendered.
+pub(super) fn sample<'d>(document: &'d Document<'_>) -> &'d str {
+    document.sample.get_or_init(|| sample_of(&main::find(&reveal::arrange(document.html())).views))
+}
+
+fn sample_of(views: &[View<'_>]) -> String {
+    let mut sample = String::new();
+    for view in views {
+        let Some(left) = SAMPLE.checked_sub(sample.len()) else { break };
+        sample += &text::render_start(view, left);
+        sample.push('\n');
+    }
+    sample
 }
 
 /// The tag name of an element; empty for other nodes.

@@ -29,10 +29,18 @@ impl Gap {
 }
 
 pub(super) fn render(view: &View<'_>) -> String {
+    render_start(view, usize::MAX)
+}
+
+/// Stops soon after so many bytes.
+pub(super) fn render_start(view: &View<'_>, bytes: usize) -> String {
     let mut writer = Writer { out: String::new(), gap: Gap::None, tabs: 0, starts_row: false, open_pre: 0 };
     // The element whose content has been written in another form.
     let mut replaced = None;
     for edge in view.traverse(view.root) {
+        if writer.out.len() >= bytes {
+            break;
+        }
         let (Edge::Open(node) | Edge::Close(node)) = edge;
         if replaced.is_some() {
             replaced.take_if(|id| *id == node.id());

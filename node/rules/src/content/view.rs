@@ -1,9 +1,10 @@
 //! The part of a tree that is rendered.
 
-use std::{collections::HashSet, rc::Rc};
+use std::rc::Rc;
 
 use ego_tree::iter::Edge;
 use ego_tree::{NodeId, NodeRef};
+use rustc_hash::FxHashSet;
 use scraper::Node;
 
 use super::{formula, line_numbers, reveal};
@@ -15,18 +16,18 @@ pub(super) type Ref<'a> = NodeRef<'a, Node>;
 #[derive(Clone)]
 pub(super) struct View<'a> {
     pub root: Ref<'a>,
-    pub removed: HashSet<NodeId>,
-    line_numbers: Rc<HashSet<NodeId>>,
+    pub removed: FxHashSet<NodeId>,
+    line_numbers: Rc<FxHashSet<NodeId>>,
 }
 
 impl<'a> View<'a> {
     pub(super) fn of(root: Ref<'a>) -> Self {
-        Self { root, removed: HashSet::new(), line_numbers: line_numbers::find(root).into() }
+        Self { root, removed: FxHashSet::default(), line_numbers: line_numbers::find(root).into() }
     }
 
     /// All that is below one of its nodes.
     pub(super) fn below(&self, root: Ref<'a>) -> Self {
-        Self { root, removed: HashSet::new(), line_numbers: self.line_numbers.clone() }
+        Self { root, removed: FxHashSet::default(), line_numbers: self.line_numbers.clone() }
     }
 
     pub(super) fn shows(&self, node: Ref<'_>) -> bool {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use self::byline::Bylines;
 use super::{
     Problem,
-    content::{self, tag},
+    content::{self, SAMPLE, tag},
     convert,
     document::{Document, Format, Node},
     html::attribute,
@@ -24,8 +24,6 @@ use super::{
 const MAX_TEXT: usize = 4 << 10;
 const MAX_TAGS: usize = 256;
 const MAX_JSON_LD: usize = 1 << 20;
-/// Bytes of text from which the language is detected.
-const SAMPLE: usize = 2 << 10;
 /// whatlang's codes, each followed by the language's code in ISO 639-1.
 const LANGUAGES: &str = "afraf akaak amham araar azeaz belbe benbn bulbg catca cescs cmnzh cymcy danda deude ellel engen epoeo estet finfi frafr \
                          gujgu hebhe hinhi hrvhr hunhu hyehy indid itait javjv jpnja kankn katka khmkm korko latla lavlv litlt malml marmr \
@@ -146,7 +144,7 @@ impl Metadata {
                         .filter(|url| matches!(url.scheme(), "http" | "https"))
                         .map(String::from)
                 }),
-            language: undetectable(declared).or_else(|| Self::detect_language(&content::main_text(document))),
+            language: undetectable(declared).or_else(|| Self::detect_language(content::sample(document))),
             opengraph: tags
                 .iter()
                 .filter_map(|(name, value)| Some((name.strip_prefix("og:")?.to_owned(), value.clone())))

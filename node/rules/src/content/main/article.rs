@@ -1,8 +1,7 @@
 //! The content of an article: the element with the most running text and the least else, without its [boilerplate].
 
-use std::collections::HashSet;
-
 use ego_tree::NodeId;
+use rustc_hash::FxHashSet;
 
 use super::boilerplate::{self, Hint};
 use super::measure::{Element, MAX_TEASER, MIN_ARTICLE, MIN_PROSE, Text, landmark};
@@ -84,7 +83,11 @@ pub(super) fn prose_outside_secondary(element: &Element<'_>) -> usize {
 }
 
 /// `primary` and `all` are the page's running text without and with the secondary parts.
-fn remove_boilerplate(element: &Element<'_>, (primary, all): (usize, usize), removed: &mut HashSet<NodeId>) {
+fn remove_boilerplate(
+    element: &Element<'_>,
+    (primary, all): (usize, usize),
+    removed: &mut FxHashSet<NodeId>,
+) {
     for child in &element.children {
         // In a forum, the comments are the content.
         let holds_content = match child.hint {
@@ -151,7 +154,7 @@ fn has_body(element: &Element<'_>) -> bool {
     }
 }
 
-fn remove_sidebars(element: &Element<'_>, post: &Element<'_>, removed: &mut HashSet<NodeId>) {
+fn remove_sidebars(element: &Element<'_>, post: &Element<'_>, removed: &mut FxHashSet<NodeId>) {
     for child in element.children.iter().filter(|child| child.node != post.node) {
         if boilerplate::is_sidebar(child.node.value()) && !child.contains(post) {
             removed.insert(child.node.id());
@@ -166,7 +169,7 @@ fn has_titled_article(element: &Element<'_>) -> bool {
     element.has_title && (is_article || element.children.iter().any(has_titled_article))
 }
 
-fn remove_other_articles(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
+fn remove_other_articles(element: &Element<'_>, removed: &mut FxHashSet<NodeId>) {
     for child in &element.children {
         match tag(child.node.value()) {
             "article" => removed.extend((!child.has_title).then(|| child.node.id())),
@@ -214,7 +217,7 @@ fn narrow<'e, 'a>(element: &'e Element<'a>) -> &'e Element<'a> {
 }
 
 /// Removes the blocks that consist of links, as long as they are a small part of the content.
-fn remove_link_lists(content: &Element<'_>, removed: &mut HashSet<NodeId>) {
+fn remove_link_lists(content: &Element<'_>, removed: &mut FxHashSet<NodeId>) {
     fn collect<'e, 'a>(element: &'e Element<'a>, found: &mut Vec<&'e Element<'a>>) {
         for child in &element.children {
             let (name, Text { all, links, prose, .. }) = (tag(child.node.value()), child.text);

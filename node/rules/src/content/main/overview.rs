@@ -4,6 +4,7 @@
 use std::{collections::HashSet, ops::RangeInclusive};
 
 use ego_tree::NodeId;
+use rustc_hash::FxHashSet;
 
 use super::boilerplate::{self, Hint};
 use super::declared::Declared;
@@ -46,7 +47,7 @@ fn is_label_for_screen_readers(element: &Element<'_>) -> bool {
 fn remove_repeats<'a>(
     element: &Element<'a>,
     seen: &mut HashSet<Vec<&'a str>>,
-    removed: &mut HashSet<NodeId>,
+    removed: &mut FxHashSet<NodeId>,
 ) {
     let cards = card_kind(element);
     for child in &element.children {
@@ -73,7 +74,7 @@ fn remove_frame(
     total: usize,
     in_card: bool,
     is_product: bool,
-    removed: &mut HashSet<NodeId>,
+    removed: &mut FxHashSet<NodeId>,
 ) {
     let cards = card_kind(element);
     for child in &element.children {
@@ -103,7 +104,7 @@ fn is_order_form(element: &Element<'_>) -> bool {
 }
 
 /// Removes the cards around one product.
-fn remove_other_products(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
+fn remove_other_products(element: &Element<'_>, removed: &mut FxHashSet<NodeId>) {
     let cards = card_kind(element);
     for child in &element.children {
         if cards == Some(child.kind()) && !child.has_title {
@@ -137,7 +138,7 @@ pub(super) fn in_cards(element: &Element<'_>) -> usize {
 }
 
 /// Removes what buyers have written about a product.
-pub(super) fn remove_reviews(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
+pub(super) fn remove_reviews(element: &Element<'_>, removed: &mut FxHashSet<NodeId>) {
     for child in &element.children {
         if boilerplate::is_review(child.node.value()) && !child.has_title {
             removed.insert(child.node.id());

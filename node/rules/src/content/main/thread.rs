@@ -3,9 +3,10 @@
 //! Posts come from one template, so their bodies have the same tag and class. Unlike the comments below an article, they have
 //! most of the page's running text, including the first.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use ego_tree::NodeId;
+use rustc_hash::FxHashSet;
 
 use super::boilerplate::{self, Hint};
 use super::declared::Declared;
@@ -123,7 +124,7 @@ fn is_thread(page: &Element<'_>, posts: &[Post<'_, '_>], declared: Declared) -> 
     if 3 * signed < 2 * posts.len() || 2 * teasers > posts.len() {
         return false;
     }
-    let frames: HashSet<NodeId> = posts.iter().map(|post| post.frame.node.id()).collect();
+    let frames: FxHashSet<NodeId> = posts.iter().map(|post| post.frame.node.id()).collect();
     let in_posts: usize = posts.iter().map(|post| post.body.text.prose).sum();
     let outside = prose_outside(page, &frames).max(longest_flow_outside(page, &frames) / 2);
     let has_own_question = declared.is_discussion && !declared.is_article;
@@ -133,7 +134,7 @@ fn is_thread(page: &Element<'_>, posts: &[Post<'_, '_>], declared: Declared) -> 
 }
 
 /// The running text that is neither in a post nor boilerplate.
-fn prose_outside(element: &Element<'_>, frames: &HashSet<NodeId>) -> usize {
+fn prose_outside(element: &Element<'_>, frames: &FxHashSet<NodeId>) -> usize {
     if frames.contains(&element.node.id()) {
         return 0;
     }
@@ -148,7 +149,7 @@ fn prose_outside(element: &Element<'_>, frames: &HashSet<NodeId>) -> usize {
 }
 
 /// Whatever its class says, a long text outside the posts is an article that they comment on.
-fn longest_flow_outside(element: &Element<'_>, frames: &HashSet<NodeId>) -> usize {
+fn longest_flow_outside(element: &Element<'_>, frames: &FxHashSet<NodeId>) -> usize {
     if element.text.prose == 0 || frames.contains(&element.node.id()) {
         return 0;
     }
@@ -215,7 +216,7 @@ fn parts<'a>(whole: &View<'a>, post: &Post<'_, 'a>) -> Vec<View<'a>> {
     parts
 }
 
-fn remove_controls(element: &Element<'_>, removed: &mut HashSet<NodeId>) {
+fn remove_controls(element: &Element<'_>, removed: &mut FxHashSet<NodeId>) {
     for child in &element.children {
         if child.hint == Hint::Certain || has_word(child, &["signature"]) {
             removed.insert(child.node.id());
