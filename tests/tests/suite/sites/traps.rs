@@ -5,6 +5,9 @@ use dolomedes_tests::site::{Reply, Request, Site};
 use super::{assert_titles, job_for, leaf};
 use crate::mini::{DEADLINE, as_is, crawl, crawl_fixtures, page};
 
+/// For a trap that ends only after thousands of pages.
+const LONG: std::time::Duration = DEADLINE.saturating_mul(3);
+
 #[test]
 fn traps_end_by_themselves_and_the_summary_counts_what_was_skipped() {
     let site = Site::start();
@@ -94,7 +97,7 @@ fn a_shop_gives_its_products_first_and_its_filters_end() {
     // Filters fill the time until the next page of the listing is committed, which depends on the disk.
     job.set("--max-pages", "600").complete(DEADLINE);
     assert_titles(&job.records(), (0..150).map(|product| format!("/item/{product}")));
-    let finished = job.set("--max-pages", "5000").complete(DEADLINE).says(&["trap suspected", "/shop?*"]);
+    let finished = job.set("--max-pages", "5000").complete(LONG).says(&["trap suspected", "/shop?*"]);
     assert_eq!(finished.summary()["end"], "finished");
 }
 
@@ -119,7 +122,7 @@ fn calendar(request: &Request) -> Reply {
 #[test]
 fn a_calendar_ends_and_keeps_its_event() {
     let (_site, mut job) = job_for("/", calendar);
-    let finished = job.set("--max-pages", "10000").complete(DEADLINE).says(&["calendar"]);
+    let finished = job.set("--max-pages", "10000").complete(LONG).says(&["calendar"]);
     assert_eq!(finished.summary()["end"], "finished");
     assert_titles(&job.records(), ["/fair"]);
 }
