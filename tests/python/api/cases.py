@@ -286,7 +286,7 @@ def test_cancel_and_active():
 
 def test_paging():
     api = serve()
-    site = Site({f"/{n}": html(f"<p>Page {n}</p><!--{'x' * 700_000}-->") for n in range(24)})
+    site = Site({f"/{n}": html(f"<p>Page {n}</p><!--{'x' * 700_000}-->") for n in range(48)})
     job = api.client.start_batch_scrape(site.urls(*site.routes), formats=["rawHtml"]).id
     api.finished(job)
     result = api.client.get_batch_scrape_status(job)
@@ -297,7 +297,7 @@ def test_paging():
     while following := replies[-1].get("next"):
         assert following.startswith(api.url) and len(replies) < 30, following
         replies.append(api.get(following.removeprefix(api.url)))
-    assert len(replies) >= 2, len(replies)
+    assert len(replies) >= 3, len(replies)
     each_once([page["metadata"]["url"] for reply in replies for page in reply["data"]], site.urls(*site.routes))
 
 

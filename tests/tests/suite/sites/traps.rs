@@ -94,8 +94,7 @@ fn shop(request: &Request) -> Reply {
 #[test]
 fn a_shop_gives_its_products_first_and_its_filters_end() {
     let (_site, mut job) = job_for("/", shop);
-    // Filters fill the time until the next page of the listing is committed, which depends on the disk.
-    job.set("--max-pages", "600").complete(DEADLINE);
+    job.set("--max-pages", "300").complete(DEADLINE);
     assert_titles(&job.records(), (0..150).map(|product| format!("/item/{product}")));
     let finished = job.set("--max-pages", "5000").complete(LONG).says(&["trap suspected", "/shop?*"]);
     assert_eq!(finished.summary()["end"], "finished");
