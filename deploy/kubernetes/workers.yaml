@@ -61,7 +61,7 @@ spec:
         - {name: data, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
 ---
-# Needs an external metrics adapter; see docs/autoscaling.md.
+# Needs an external metrics adapter; see docs/scaling.md.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
