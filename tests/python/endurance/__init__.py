@@ -1,0 +1,1 @@
+"""The soak and the autoscaling test, which only `tests/run --long` runs."""

@@ -1,0 +1,83 @@
+"""Shops whose products change, each with a scheduled job that keeps its rows in PostgreSQL."""
+
+import json
+import random
+import time
+import zlib
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from datetime import datetime
+
+from api.harness import equal, wait_for
+from endurance.arrivals import TimedServer, host_of
+from endurance.cluster import Cluster
+from render.harness import LOCAL, Request, Response, json_lines, json_response
+from tables.harness import PAGED, Postgres, page_number, prices
+
+PRODUCTS, PAGE_SIZE = 24, 10
+
+
+class Shops:
+    def __init__(self, cluster: Cluster, database: Postgres, count: int, period_minutes: int):
+        self.cluster, self.database, self.period_minutes = cluster, database, period_minutes
+        self.chance = random.Random(0)
+        self.prices = {f"shop{number}": dict.fromkeys(range(PRODUCTS), number) for number in range(count)}
+        self.changed_at = dict.fromkeys(self.prices, 0.0)
+        self.site = TimedServer("shops", 1, self.answer)
+
+    def answer(self, request: Request) -> Response:
+        products = sorted(self.prices[host_of(request).removesuffix(".test")].items())
+        end = page_number(request) * PAGE_SIZE
+        response = json_response({"hits": [{"id": it, "price": price} for it, price in products[end - PAGE_SIZE : end]]})
+        tag = f'"{zlib.crc32(response.body.encode())}"'
+        return Response(status=304) if request.headers["If-None-Match"] == tag else replace(response, headers={"ETag": tag})
+
+    def change_one(self) -> None:
+        """Replaces a product, perhaps with one that was gone, and changes a price."""
+        name = self.chance.choice(list(self.prices))
+        products = dict(self.prices[name])
+        gone, repriced = self.chance.sample(list(products), 2)
+        new = self.chance.choice([it for it in range(2 * PRODUCTS) if it not in products])
+        del products[gone]
+        self.prices[name] = products | {new: self.chance.randrange(1000), repriced: products[repriced] + 1}
+        self.changed_at[name] = time.time()
+
+    def submit(self) -> None:
+        for number, name in enumerate(self.prices):
+            rules = {"follow-only": True, "start": self.site.url("/", f"{name}.test"), "rules": [PAGED]}
+            flags = ["--rules-text", json.dumps(rules), "--sink", self.database.url, "--copies", 2]
+            flags += ["--schedule", f"{number % self.period_minutes}-59/{self.period_minutes} * * * *"]
+            # With this flag, no later round makes up for a change that was lost.
+            flags += ["--only-changes"] if number % 3 else []
+            self.cluster.run("job", "submit", "--name", name, "--delay", f"{self.site.delay}s", *flags, *LOCAL)
+
+    def finish(self) -> None:
+        """Ends each schedule once it has started a round after the shop's last change."""
+
+        def has_last_round(name: str) -> bool:
+            started = self.cluster.nodes[0].get(f"/v1/jobs/{name}")["started_at"]
+            # A job's times can be a little late.
+            return bool(started) and datetime.fromisoformat(started).timestamp() > self.changed_at[name] + 10
+
+        for name in self.prices:
+            wait_for(f"a round of {name}", lambda: has_last_round(name), timeout=120 * self.period_minutes + 90)
+            self.cluster.run("job", "update", name, "--unset", "schedule")
+
+    def check_tables(self) -> None:
+        with ThreadPoolExecutor(4) as pool:
+            list(pool.map(self.check_table, self.prices))
+        print(f"shops: PostgreSQL and `job items` equal all {len(self.prices)} sites")
+
+    def check_table(self, name: str) -> None:
+        job, products = self.cluster.json("job", "wait", name), self.prices[name]
+        equal((name, job["shortfalls"], job["missing_copies"]), (name, [], []))
+        rows = self.database.rows(f"SELECT id, price FROM items_product WHERE _job = '{name}' ORDER BY id")
+        equal((name, [(row["id"], row["price"]) for row in rows]), (name, sorted(products.items())))
+        equal((name, prices(json_lines(self.cluster.run("job", "items", name)))), (name, products))
+
+    def check_rounds(self, minutes: int) -> None:
+        """Each job ran at its submission and then on schedule. Its first round may have made it skip one."""
+        rows = self.database.rows("SELECT url, count(*) FROM pages WHERE url LIKE '%/' GROUP BY url ORDER BY count")
+        print(f"shops: each first page has {rows[0]['count']} to {rows[-1]['count']} records")
+        equal(len(rows), len(self.prices))
+        assert rows[0]["count"] >= minutes // self.period_minutes, f"rounds are missing: {rows[:5]}"
