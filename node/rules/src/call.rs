@@ -1,4 +1,4 @@
-//! Rules with `call`, whose items and requests come from a function in another program. docs/handlers.md has the protocol.
+//! Rules with `call`, whose items and requests come from a function in another program. docs/python.md has the protocol.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -248,7 +248,8 @@ impl<'a> Evaluator<'a> {
         }
         for item in &answer.items {
             let mut outcome = Outcome::default();
-            let mut members = self.object(&rule.fields, &Node::Json(&item.value), variables, &mut outcome)?;
+            let mut members =
+                self.object(&rule.fields, &Node::of_json(&item.value), variables, &mut outcome)?;
             for name in &item.names {
                 if rule.fields.iter().any(|field| *field.name == **name) {
                     continue;

@@ -23,7 +23,7 @@ use super::{
     body::Converted,
     budget::{Budget, MAX_OUTPUT, MAX_WORK},
     html,
-    json::{self, Embedded, Projection},
+    json::{self, Embedded, Json, Projection},
     xpath,
 };
 
@@ -103,24 +103,24 @@ impl Page<'_> {
 pub(super) enum Node<'a> {
     Html(NodeRef<'a, scraper::Node>),
     XPath(&'a xpath::Document, xpath::Node),
-    Json(&'a Value),
+    Json(Json<'a>),
     Text(Cow<'a, str>),
     /// A number or boolean from an XPath expression.
     Computed(Value),
 }
 
 impl<'a> Node<'a> {
+    pub(super) fn of_json(value: &'a Value) -> Self {
+        Self::Json(Json::Value(value))
+    }
+
     pub(super) fn is_null(&self) -> bool {
-        matches!(self, Self::Json(Value::Null))
+        matches!(self, Self::Json(value) if value.is_null())
     }
 
     /// Whether this is JSON's `null`, `[]` or `{}`.
     pub(super) fn is_empty(&self) -> bool {
-        match self {
-            Self::Json(Value::Array(values)) => values.is_empty(),
-            Self::Json(Value::Object(members)) => members.is_empty(),
-            _ => self.is_null(),
-        }
+        matches!(self, Self::Json(value) if value.is_null() || value.len() == Some(0))
     }
 
     pub(super) fn is_element(&self) -> bool {
@@ -146,10 +146,10 @@ impl<'a> Node<'a> {
 
 /// Owns the parsed forms, so that a [`Document`] can cache references to them.
 #[derive(Default)]
-pub(super) struct Storage {
+pub(super) struct Storage<'a> {
     html: OnceCell<Html>,
     xpath: OnceCell<Result<xpath::Document, String>>,
-    json: Arena<Value>,
+    json: json::Arenas<'a>,
     embedded: Arena<Embedded>,
     fragments: Arena<Fragment>,
 }
@@ -175,7 +175,7 @@ pub(super) struct Document<'a> {
     pub work: Budget,
     pub output: Budget,
     json_memory: Budget,
-    storage: &'a Storage,
+    storage: &'a Storage<'a>,
     decoded: OnceCell<Decoded<'a>>,
     base: OnceCell<Url>,
     embedded: RefCell<HashMap<String, &'a Embedded>>,
@@ -197,7 +197,7 @@ impl<'a> Document<'a> {
         self.decoded().replaced
     }
 
-    pub(super) fn new(page: Page<'a>, storage: &'a Storage) -> Self {
+    pub(super) fn new(page: Page<'a>, storage: &'a Storage<'a>) -> Self {
         Self {
             page,
             headers: None,
@@ -228,7 +228,7 @@ impl<'a> Document<'a> {
     /// The page with another text in place of its body.
     pub(super) fn converted(
         page: Page<'a>,
-        storage: &'a Storage,
+        storage: &'a Storage<'a>,
         format: Format,
         converted: Converted,
     ) -> Self {
@@ -353,11 +353,16 @@ impl<'a> Document<'a> {
         match self.format {
             Format::Html => Ok(Node::Html(self.html().tree.root())),
             Format::Json => {
-                let value = json::parse(&self.decoded().text, projection, &self.json_memory)?;
-                Ok(Node::Json(self.storage.json.alloc(value)))
+                json::parse(self.decoded().text.clone(), projection, &self.json_memory, &self.storage.json)
+                    .map(Node::Json)
             }
             _ => self.xpath().map(|tree| Node::XPath(tree, tree.root())),
         }
+    }
+
+    /// For a library that takes only owned values.
+    pub(super) fn json_value(&self, value: Json<'a>) -> &'a Value {
+        self.storage.json.value(value.to_value())
     }
 
     pub(super) fn as_html(&self, node: &Node<'a>) -> Option<NodeRef<'a, scraper::Node>> {
@@ -413,8 +418,9 @@ impl<'a> Document<'a> {
                 text
             }
             Node::XPath(tree, node) => tree.text(*node).into(),
-            Node::Json(Value::String(text)) => text.into(),
-            Node::Json(value) => value.to_string().into(),
+            Node::Json(value) => {
+                value.as_str().map_or_else(|| value.to_value().to_string().into(), Cow::from)
+            }
             Node::Computed(value) => value.to_string().into(),
             Node::Text(text) => text.clone(),
         };

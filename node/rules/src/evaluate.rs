@@ -137,8 +137,9 @@ fn convert<'a>(document: &'a Document<'a>, rule: &Rule) -> Result<Option<(Format
         sources.extend(rule.follow.iter().flat_map(|link| link.sources()));
     }
     let has_match = |value: &&'a serde_json::Value| {
-        let select =
-            |source: &&Source| source.selector.select(document, &Node::Json(value), &mut |_| Ok(Flow::Stop));
+        let select = |source: &&Source| {
+            source.selector.select(document, &Node::of_json(value), &mut |_| Ok(Flow::Stop))
+        };
         sources.iter().any(|source| select(source) == Ok(Flow::Stop))
     };
     let is_asked_for = rule.reading.is_some();

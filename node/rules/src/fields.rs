@@ -7,12 +7,17 @@ use serde_json::Value;
 use super::convert::{Conversion, Type};
 use super::document::Node;
 use super::evaluate::Evaluator;
-use super::output::json_size;
+use super::json::Json;
+use super::output::{json_size, string_size};
 use super::rule::{Field, Source};
 use super::select::{Flow, Visit, visit_all};
 use super::template::{Template, Variables};
-use super::values::Reader;
+use super::values::{CONVERSION_STEPS, Reader};
 use super::{Data, FieldError};
+
+/// Output bytes for the punctuation around a value and a name.
+const VALUE_OVERHEAD: usize = 4;
+const NAME_OVERHEAD: usize = 8;
 
 pub(super) type Members = Vec<(Arc<str>, Data)>;
 
@@ -46,6 +51,11 @@ impl<'a> Evaluator<'a> {
     ) -> Result<Members, String> {
         let mut members = Vec::with_capacity(fields.len());
         for field in fields {
+            if let Some(value) = self.copied(field, context) {
+                outcome.found = true;
+                members.push((field.name.clone(), Data::Value(value.to_value().into_owned())));
+                continue;
+            }
             let variables = outer.with(&members);
             let mut value = match &field.template {
                 Some(template) => self.computed(field, template, &variables, outcome),
@@ -68,10 +78,29 @@ impl<'a> Evaluator<'a> {
                 (None, None) if field.is_list() => Data::List(Vec::new()),
                 (None, None) => Data::Value(Value::Null),
             };
-            self.document.output.spend(field.name.len() + 8)?;
+            self.document.output.spend(field.name.len() + NAME_OVERHEAD)?;
             members.push((field.name.clone(), value));
         }
         Ok(members)
+    }
+
+    /// The value of a field that only copies a part of the JSON, as most fields for an API do. It is charged to the budgets.
+    /// Anything else, including a missing value and an exhausted budget, is left to the general evaluation.
+    fn copied(&self, field: &Field, context: &Node<'a>) -> Option<Json<'a>> {
+        let Node::Json(context) = context else { return None };
+        let source = field.sources.first().filter(|source| source.regex.is_none())?;
+        let is_computed = field.template.is_some() || field.then.is_some() || !field.fields.is_empty();
+        let is_converted =
+            field.conversion.kind.is_some() || field.trim.is_some() || !field.replacements.is_empty();
+        if field.all || is_computed || is_converted {
+            return None;
+        }
+        let value =
+            source.selector.lookup(*context).filter(|value| !value.is_null() && value.len() != Some(0))?;
+        let size = value.as_str().map_or_else(|| json_size(&value.to_value()), string_size);
+        self.document.work.spend(size + CONVERSION_STEPS).ok()?;
+        self.document.output.spend(size + VALUE_OVERHEAD + field.name.len() + NAME_OVERHEAD).ok()?;
+        Some(value)
     }
 
     fn nested(
@@ -124,7 +153,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn charge(&self, value: Value) -> Result<Data, String> {
-        self.document.output.spend(json_size(&value) + 4)?;
+        self.document.output.spend(json_size(&value) + VALUE_OVERHEAD)?;
         Ok(Data::Value(value))
     }
 
@@ -183,10 +212,10 @@ impl<'a> Evaluator<'a> {
         visit: Visit<'_, 'a>,
     ) -> Result<Flow, String> {
         source.selector.select(self.document, context, &mut |node| match node {
-            Node::Json(Value::Null) => Ok(Flow::Continue),
-            Node::Json(Value::Array(values)) if flatten => {
-                self.document.work.spend(values.len())?;
-                visit_all(values.iter().filter(|value| !value.is_null()).map(Node::Json), &mut *visit)
+            node if node.is_null() => Ok(Flow::Continue),
+            Node::Json(values) if flatten && values.is_array() => {
+                self.document.work.spend(values.len().unwrap_or(0))?;
+                visit_all(values.children().filter(|value| !value.is_null()).map(Node::Json), &mut *visit)
             }
             node => visit(node),
         })

@@ -112,10 +112,10 @@ impl<'a> Evaluator<'a> {
                 // In JSON, a cursor may be a list, such as Elasticsearch's `search_after`.
                 for source in sources.iter().filter(|_| parameter.is_in_json(&url, &request)) {
                     self.matches(source, root, false, &mut |node| {
-                        if let Node::Json(value @ (Value::Array(_) | Value::Object(_))) = node
-                            && !node.is_empty()
+                        if let Node::Json(value) = node
+                            && value.len() > Some(0)
                         {
-                            cursors.push(value.clone());
+                            cursors.push(value.to_value().into_owned());
                         }
                         Ok(Flow::Stop)
                     })?;

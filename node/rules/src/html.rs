@@ -1,17 +1,18 @@
 //! HTML parsing within limits. html5ever is quadratic in nesting and in attributes per tag, and can create many
-//! nodes per tag, so a guard between its tokenizer and its tree builder ends the document at the first limit.
+//! nodes per tag, so a guard between the tokenizer and its tree builder ends the document at the first limit.
+
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 
 use dolomedes_document::scan::Syntax;
-use dolomedes_document::scan::tokenizer::MAX_ATTRIBUTES;
+use dolomedes_document::scan::tokenizer::{MAX_ATTRIBUTES, tokens};
 use ego_tree::NodeId;
 use ego_tree::iter::Edge;
-use html5ever::TokenizerResult;
-use html5ever::tokenizer::{
-    BufferQueue, Tag, TagKind, Token, TokenSink, TokenSinkResult, Tokenizer, TokenizerOpts,
-};
+use html5ever::local_name;
+use html5ever::tokenizer::{Tag, TagKind, Token, TokenSink, TokenSinkResult};
 use html5ever::tree_builder::{Tracer, TreeBuilder, TreeBuilderOpts, TreeSink};
 use scraper::{Html, HtmlTreeSink, Node};
 
@@ -22,7 +23,6 @@ const MAX_NODES: usize = 1_000_000;
 const BYTES_PER_NODE: usize = 32;
 /// Open elements, summed over all tokens.
 const MAX_STEPS: usize = 200_000_000;
-const CHUNK: usize = 16 << 10;
 /// Tokens between two measurements of the open elements.
 const SAMPLE_INTERVAL: usize = 64;
 
@@ -54,38 +54,11 @@ pub(super) fn parse(text: &str, syntax: Syntax) -> (Html, Option<&'static str>) 
 }
 
 pub(super) fn parse_page(text: &str, syntax: Syntax) -> Parsed {
-    // Without scripting, the content of `noscript` is markup.
-    let options = TreeBuilderOpts { scripting_enabled: false, ..Default::default() };
-    let builder = TreeBuilder::new(HtmlTreeSink::new(Html::new_document()), options);
-    let guard = Guard {
-        builder,
-        syntax,
-        usage: RefCell::default(),
-        limit: Cell::new(None),
-        forms: RefCell::default(),
-    };
-    let tokenizer = Tokenizer::new(guard, TokenizerOpts { discard_bom: false, ..Default::default() });
-    let guard = &tokenizer.sink;
-    let input = BufferQueue::default();
-    let (mut at, mut counted, mut counter) = (0, 0, AttributeCounter::default());
-    while at < text.len() && guard.limit.get().is_none() {
-        let end = text.ceil_char_boundary(at + CHUNK);
-        let tokens = guard.usage.borrow().tokens;
-        input.push_back(text[at..end].into());
-        while !matches!(tokenizer.feed(&input), TokenizerResult::Done) {}
-        if guard.usage.borrow().tokens != tokens {
-            (counted, counter) = (at, AttributeCounter::default());
-        } else if counter.feed(&text.as_bytes()[counted..end]) > CHUNK {
-            guard.limit.set(Some(TOO_WIDE));
-        } else {
-            counted = end;
-        }
-        at = end;
-    }
-    tokenizer.end();
-    let limit = guard.limit.get();
+    let guard = Guard::new(syntax);
+    let fed = tokens::feed(text, &guard, || guard.limit.get().is_none());
+    let limit = guard.limit.get().or(fed.is_err().then_some(TOO_WIDE));
     let forms = guard.forms.take();
-    let mut html = tokenizer.sink.builder.sink.finish();
+    let mut html = guard.builder.sink.finish();
     if text.contains("<template data-dolomedes=") {
         unwrap_guards(&mut html);
     }
@@ -193,6 +166,13 @@ struct Usage {
 }
 
 impl Guard {
+    fn new(syntax: Syntax) -> Self {
+        // Without scripting, the content of `noscript` is markup.
+        let options = TreeBuilderOpts { scripting_enabled: false, ..Default::default() };
+        let builder = TreeBuilder::new(HtmlTreeSink::new(Html::new_document()), options);
+        Self { builder, syntax, usage: RefCell::default(), limit: Cell::new(None), forms: RefCell::default() }
+    }
+
     /// Follows the tree builder's form element pointer, which it does not pass on.
     fn process_form(&self, tag: Tag, line: u64) -> TokenSinkResult<NodeId> {
         let newest = || self.builder.sink.0.borrow().tree.nodes().next_back().map(|node| node.id());
@@ -215,10 +195,10 @@ impl Guard {
         let usage = &mut *self.usage.borrow_mut();
         usage.tokens += 1;
         if let Token::TagToken(tag) = token {
-            if matches!(&*tag.name, "html" | "body") {
+            if matches!(tag.name, local_name!("html") | local_name!("body")) {
                 usage.merged_attributes += tag.attrs.len();
             }
-            if tag.attrs.len() > MAX_ATTRIBUTES || usage.merged_attributes > 16 * MAX_ATTRIBUTES {
+            if usage.merged_attributes > 16 * MAX_ATTRIBUTES {
                 return Err(TOO_WIDE);
             }
         }
@@ -267,7 +247,7 @@ impl TokenSink for Guard {
                 let _ = self.builder.process_token(Token::TagToken(start), line);
                 self.builder.process_token(Token::TagToken(end), line)
             }
-            Token::TagToken(tag) if &*tag.name == "form" => self.process_form(tag, line),
+            Token::TagToken(tag) if tag.name == local_name!("form") => self.process_form(tag, line),
             token => self.builder.process_token(token, line),
         }
     }
@@ -294,58 +274,5 @@ impl Tracer for OpenElements<'_> {
         let element = self.html.tree.get(*id).and_then(|node| node.value().as_element());
         self.count.update(|count| count + 1);
         self.attributes.update(|count| count + element.map_or(0, |element| element.attrs.len()));
-    }
-}
-
-/// An upper bound on the attributes of a tag that the tokenizer has not finished. It tells a flood of attributes
-/// from one long value. The tag's start is unknown, so every `<` is tried at once: each tokenizer state holds the
-/// highest count that reaches it.
-#[derive(Default)]
-struct AttributeCounter {
-    counts: [Option<usize>; 7],
-    previous: u8,
-}
-
-impl AttributeCounter {
-    fn feed(&mut self, bytes: &[u8]) -> usize {
-        const BEFORE_NAME: usize = 0;
-        const NAME: usize = 1;
-        const BEFORE_VALUE: usize = 2;
-        const UNQUOTED: usize = 3;
-        const DOUBLE_QUOTED: usize = 4;
-        const SINGLE_QUOTED: usize = 5;
-        const TAG_NAME: usize = 6;
-        let Self { counts, previous } = self;
-        for &byte in bytes {
-            let space = byte.is_ascii_whitespace();
-            let mut next = [None; 7];
-            if byte.is_ascii_alphabetic() && *previous == b'<' {
-                next[TAG_NAME] = Some(0);
-            }
-            for (state, count) in counts.iter().copied().enumerate() {
-                let Some(count) = count else { continue };
-                let (state, added) = match (state, byte) {
-                    (DOUBLE_QUOTED, b'"') | (SINGLE_QUOTED, b'\'') => (BEFORE_NAME, 0),
-                    (DOUBLE_QUOTED | SINGLE_QUOTED, _) => (state, 0),
-                    (_, b'>') => continue,
-                    (TAG_NAME | UNQUOTED, _) if space => (BEFORE_NAME, 0),
-                    _ if space => (state, 0),
-                    (TAG_NAME | BEFORE_NAME | NAME, b'/') => (BEFORE_NAME, 0),
-                    (BEFORE_NAME, _) => (NAME, 1),
-                    (NAME, b'=') => (BEFORE_VALUE, 0),
-                    (NAME, _) => (NAME, usize::from(previous.is_ascii_whitespace())),
-                    (BEFORE_VALUE, b'"') => (DOUBLE_QUOTED, 0),
-                    (BEFORE_VALUE, b'\'') => (SINGLE_QUOTED, 0),
-                    (BEFORE_VALUE, _) => (UNQUOTED, 0),
-                    _ => (state, 0),
-                };
-                next[state] = next[state].max(Some(count + added));
-            }
-            *counts = next;
-            if byte != b'/' {
-                *previous = byte;
-            }
-        }
-        counts.iter().copied().flatten().max().unwrap_or(0)
     }
 }

@@ -1,11 +1,15 @@
 //! JSON parsing that builds only the values that rules can read, within a memory budget.
 
+mod borrow;
+mod view;
+
 use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
+pub(super) use self::{borrow::Arenas, view::Json};
 use super::budget::Budget;
 use super::embedded;
 
@@ -47,6 +51,15 @@ impl Projection {
         if self.all { Some(self) } else { self.children.as_deref() }
     }
 
+    /// With `all`, nested fields apply to the elements of a selected array, so they need its members too.
+    fn of_elements(&self) -> &Self {
+        match self.of_children() {
+            Some(children) if self.members.is_empty() => children,
+            Some(_) => &EVERYTHING,
+            None => self,
+        }
+    }
+
     fn of_member(&self, name: &str) -> Option<&Self> {
         let named = self.members.iter().find(|(known, _)| known == name).map(|(_, member)| member);
         match (named, self.of_children()) {
@@ -57,16 +70,24 @@ impl Projection {
 }
 
 /// Parses a JSON page. A blank page is null.
-pub(super) fn parse(text: &str, projection: &Projection, memory: &Budget) -> Result<Value, String> {
+pub(super) fn parse<'a>(
+    text: Cow<'a, str>,
+    projection: &Projection,
+    memory: &Budget,
+    arenas: &'a Arenas<'a>,
+) -> Result<Json<'a>, String> {
     if text.trim_ascii().is_empty() {
-        return Ok(Value::Null);
+        return Ok(Json::Value(&Value::Null));
     }
-    build(text, projection, memory)
-        .or_else(|error| {
-            embedded::without_lone_surrogates(text)
-                .map_or(Err(error), |text| build(&text, projection, memory))
-        })
-        .map_err(|error| format!("cannot parse the page as JSON: {error}"))
+    let text = arenas.text(text);
+    let builder = Builder { projection, memory };
+    let mut parsed = borrow::parse(text, builder, arenas);
+    if parsed.is_err()
+        && let Some(repaired) = embedded::without_lone_surrogates(text)
+    {
+        parsed = borrow::parse(arenas.text(repaired.into()), builder, arenas);
+    }
+    parsed.map_err(|error| format!("cannot parse the page as JSON: {error}"))
 }
 
 fn build(text: &str, projection: &Projection, memory: &Budget) -> serde_json::Result<Value> {
@@ -147,12 +168,7 @@ impl<'de> Visitor<'de> for Builder<'_> {
     visit_scalars!(std::convert::identity);
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
-        // With `all`, nested fields apply to the elements of a selected array, so they need its members too.
-        let projection = match self.projection.of_children() {
-            Some(children) if self.projection.members.is_empty() => children,
-            Some(_) => &EVERYTHING,
-            None => self.projection,
-        };
+        let projection = self.projection.of_elements();
         let mut values = Vec::new();
         while let Some(value) = seq.next_element_seed(Builder { projection, ..self })? {
             values.push(value);

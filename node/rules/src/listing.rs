@@ -6,6 +6,8 @@ use ego_tree::NodeRef;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::html::attribute;
+use super::json::Json;
 use super::{
     document::{Format, Node},
     evaluate::Evaluator,
@@ -112,15 +114,13 @@ impl ListingPage {
 /// The hash of an element, and whether it is a landmark or has an id or class.
 fn signature(node: Element<'_>) -> Option<(u32, bool)> {
     let element = node.value().as_element()?;
-    let id = element.attr("id").unwrap_or_default();
-    let class =
-        element.attr("class").and_then(|classes| classes.split_whitespace().next()).unwrap_or_default();
+    let id = attribute(node.value(), "id").unwrap_or_default();
+    let class = attribute(node.value(), "class")
+        .and_then(|classes| classes.split_whitespace().next())
+        .unwrap_or_default();
     // Ids and classes often hold the number of their entry or page.
-    let text: Vec<u8> = [element.name(), "#", id, ".", class]
-        .into_iter()
-        .flat_map(str::bytes)
-        .filter(|byte| !byte.is_ascii_digit())
-        .collect();
+    let mut text = [element.name(), "#", id, ".", class].concat().into_bytes();
+    text.retain(|byte| !byte.is_ascii_digit());
     Some((
         xxh3_64(&text) as u32,
         !id.is_empty() || !class.is_empty() || matches!(element.name(), "header" | "nav" | "main"),
@@ -199,8 +199,8 @@ impl<'a> Evaluator<'a> {
     /// The hashes of a page's entries before the filter in the rule's selector.
     pub(super) fn unfiltered(&self, rule: &Rule, root: &Node<'a>) -> Vec<u64> {
         let mut hashes = Vec::new();
-        if let Some(Some(Value::Array(entries))) = self.container(rule, root) {
-            hashes.extend(entries.iter().map(|entry| xxh3_64(entry.to_string().as_bytes())));
+        if let Some(entries) = self.container(rule, root).flatten().filter(|it| it.is_array()) {
+            hashes.extend(entries.children().map(|entry| xxh3_64(entry.to_value().to_string().as_bytes())));
         } else if let Some(selector) = &rule.unfiltered {
             // The rule's own selector reports a limit that this one reaches.
             let _ = selector.select(self.document, root, &mut |node| {
@@ -211,7 +211,7 @@ impl<'a> Evaluator<'a> {
         hashes
     }
 
-    fn container(&self, rule: &Rule, root: &Node<'a>) -> Option<Option<&'a Value>> {
+    fn container(&self, rule: &Rule, root: &Node<'a>) -> Option<Option<Json<'a>>> {
         let mut answer = None;
         for source in rule.entries() {
             match source.selector.container(self.document, root) {
@@ -232,7 +232,10 @@ impl<'a> Evaluator<'a> {
                 continue;
             }
             let _ = self.matches(source, root, false, &mut |node| {
-                found |= !matches!(node, Node::Json(Value::Bool(false)) | Node::Computed(Value::Bool(false)));
+                found |= !matches!(
+                    node,
+                    Node::Json(Json::Value(Value::Bool(false))) | Node::Computed(Value::Bool(false))
+                );
                 Ok(Flow::Stop)
             });
         }

@@ -181,7 +181,10 @@ pub(super) fn json_size(value: &Value) -> usize {
 }
 
 pub(super) fn string_size(text: &str) -> usize {
-    2 + text.bytes().map(escaped_size).sum::<usize>()
+    // Without an early exit, this loop is vectorized.
+    let has_escapes =
+        text.bytes().fold(false, |any, byte| any | (byte < 0x20) | (byte == b'"') | (byte == b'\\'));
+    2 + if has_escapes { text.bytes().map(escaped_size).sum() } else { text.len() }
 }
 
 pub(super) fn escaped_size(byte: u8) -> usize {

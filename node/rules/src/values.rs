@@ -14,7 +14,7 @@ use super::select::{Flow, visit_all};
 use super::{content, html};
 
 /// Steps charged for converting one value.
-const CONVERSION_STEPS: usize = 100;
+pub(super) const CONVERSION_STEPS: usize = 100;
 const DATE_STEPS: usize = 1_000;
 
 /// How a field reads its nodes.
@@ -46,9 +46,10 @@ impl Reader<'_> {
         let element = document.as_html(node).filter(|node| node.value().is_element());
         let datetime = || node.attribute("datetime").filter(|_| kind == Some(Type::Date));
         let (text, collapse) = match (node, kind, element) {
-            (Node::Json(value), ..) if regex.is_none() && !value.is_string() => {
-                document.work.spend(json_size(value))?;
-                return visit((*value).clone());
+            (Node::Json(value), ..) if regex.is_none() && value.as_str().is_none() => {
+                let value = value.to_value();
+                document.work.spend(json_size(&value))?;
+                return visit(value.into_owned());
             }
             (Node::Computed(value), ..) if regex.is_none() => return visit(value.clone()),
             (_, Some(Type::Html), _) => (document.markup(node)?, false),

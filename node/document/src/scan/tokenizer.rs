@@ -11,6 +11,8 @@
 //!
 //! Source: WHATWG HTML 13.2.5 (tokenization).
 
+pub mod tokens;
+
 use std::borrow::Cow;
 
 use memchr::{memchr, memchr2, memmem};
@@ -92,6 +94,7 @@ pub struct Tokenizer<'a> {
     /// The element whose raw content begins at `at`.
     raw: Option<&'static [u8]>,
     attributes: Vec<Span>,
+    max_attributes: usize,
     attributes_capped: bool,
 }
 
@@ -164,6 +167,7 @@ impl<'a> Tokenizer<'a> {
             ends,
             raw: None,
             attributes: Vec::new(),
+            max_attributes: MAX_ATTRIBUTES,
             attributes_capped: false,
         }
     }
@@ -331,7 +335,7 @@ impl<'a> Tokenizer<'a> {
                 };
             }
             if KEEP {
-                if self.attributes.len() < MAX_ATTRIBUTES {
+                if self.attributes.len() < self.max_attributes {
                     self.attributes.push(Span { name: (name, name_end), value });
                 } else {
                     self.attributes_capped = true;

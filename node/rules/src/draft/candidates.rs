@@ -168,7 +168,7 @@ pub(super) fn has_rival_price<'a>(document: &Document<'a>, scope: &Node<'a>, wan
     let Some(own) = wanted.value.as_f64() else { return false };
     let is_rival = |number: f64| number != own && (0.2..5.0).contains(&(number / own));
     if let Node::Json(json) = scope {
-        return has_rival_member(json, false, own, &is_rival);
+        return has_rival_member(&json.to_value(), false, own, &is_rival);
     }
     let Some(root) = document.as_html(scope) else { return false };
     let conversion = Conversion { kind: Some(Type::Number), locale: wanted.locale, format: None, year: None };
@@ -235,7 +235,7 @@ pub(super) fn propose<'a>(
         }
     };
     if let Node::Json(json) = scope {
-        add_paths("", Rank::Data, json);
+        add_paths("", Rank::Data, document.json_value(*json));
     }
     let Some(root) = document.as_html(scope) else { return all };
     let blocks = json_ld_blocks(document, scope).map(|(blocks, _)| blocks).unwrap_or_default();
@@ -429,7 +429,7 @@ pub(super) fn propose_each<'a>(
 ) -> Vec<String> {
     let mut all = Vec::new();
     if let Node::Json(json) = root {
-        for path in json_paths(document, json, wanted) {
+        for path in json_paths(document, &json.to_value(), wanted) {
             for (at, _) in path
                 .rmatch_indices('[')
                 .filter(|(at, _)| path[at + 1..].starts_with(|it: char| it.is_ascii_digit()))

@@ -78,7 +78,7 @@ fn propose(page: &Page<'_>) -> Result<(Vec<Rule>, &'static str), String> {
     let root = matches!(document.format, Format::Html | Format::Json).then(|| document.root(&everything));
     let (mut rules, advice) = match root.transpose()? {
         Some(Node::Json(value)) => (
-            vec![json::of_page(value)],
+            vec![json::of_page(&value.to_value())],
             "the JSON has no object with values; try a URL that returns some results",
         ),
         Some(Node::Html(root)) => {

@@ -96,12 +96,12 @@ impl Selector for JsonLd {
             return Err(error.clone());
         }
         if self.paths.is_empty() {
-            return visit_all(objects, |object| visit(Node::Json(object)));
+            return visit_all(objects, |object| visit(Node::of_json(object)));
         }
         for path in &self.paths {
             let mut found = false;
             let flow = visit_all(&objects, |object| {
-                path.select(document, &Node::Json(object), &mut |node| {
+                path.select(document, &Node::of_json(object), &mut |node| {
                     found |= !node.is_null();
                     visit(node)
                 })

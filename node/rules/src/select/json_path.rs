@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{Flow, Selector, Visit, structure, visit_all};
 use crate::document::{Document, Format, Node};
-use crate::json::Projection;
+use crate::json::{Json, Projection};
 use crate::pattern;
 
 /// Steps that are walked here. Each adds a level to the projection, which is dropped recursively.
@@ -51,22 +51,26 @@ impl JsonPath {
     fn walk<'a>(
         &self,
         steps: &[Step],
-        value: &'a Value,
-        document: &Document<'_>,
+        value: Json<'a>,
+        document: &Document<'a>,
         visit: Visit<'_, 'a>,
     ) -> Result<Flow, String> {
         document.work.spend(1)?;
         let Some((step, rest)) = steps.split_first() else {
             return match &self.remainder {
-                Some(query) => visit_all(query.run(value, document)?, |value| visit(Node::Json(value))),
+                // Every segment selects children.
+                Some(_) if matches!(value, Json::Text(_)) => Ok(Flow::Continue),
+                Some(query) => visit_all(query.run(document.json_value(value), document)?, |value| {
+                    visit(Node::of_json(value))
+                }),
                 None => visit(Node::Json(value)),
             };
         };
         let descend = |child| self.walk(rest, child, document, visit);
         match step {
-            Step::Name(name) => visit_all(value.get(name), descend),
-            Step::Index(index) => visit_all(value.get(index), descend),
-            Step::Wildcard => visit_all(children(value), descend),
+            Step::Name(name) => visit_all(value.member(name), descend),
+            Step::Index(index) => visit_all(value.element(*index), descend),
+            Step::Wildcard => visit_all(value.children(), descend),
         }
     }
 }
@@ -110,18 +114,29 @@ impl Selector for JsonPath {
         visit: Visit<'_, 'a>,
     ) -> Result<Flow, String> {
         match context {
-            Node::Json(value) => self.walk(&self.steps, value, document, visit),
+            Node::Json(value) => self.walk(&self.steps, *value, document, visit),
             _ => Ok(Flow::Continue),
         }
     }
 
-    fn container<'a>(&self, _: &'a Document<'a>, context: &Node<'a>) -> Option<Option<&'a Value>> {
+    fn lookup<'a>(&self, mut value: Json<'a>) -> Option<Json<'a>> {
+        for step in &self.steps {
+            value = match step {
+                Step::Name(name) => value.member(name)?,
+                Step::Index(index) => value.element(*index)?,
+                Step::Wildcard => return None,
+            };
+        }
+        self.remainder.is_none().then_some(value)
+    }
+
+    fn container<'a>(&self, _: &'a Document<'a>, context: &Node<'a>) -> Option<Option<Json<'a>>> {
         let Node::Json(root) = *context else { return None };
         let mut value = Some(root);
         for step in &self.steps {
             match step {
-                Step::Name(name) => value = value.and_then(|value| value.get(name)),
-                Step::Index(index) => value = value.and_then(|value| value.get(index)),
+                Step::Name(name) => value = value.and_then(|value| value.member(name)),
+                Step::Index(index) => value = value.and_then(|value| value.element(*index)),
                 Step::Wildcard => return Some(value),
             }
         }

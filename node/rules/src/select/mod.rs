@@ -21,7 +21,7 @@ pub(super) use json_path::JsonPath;
 
 use super::convert::json_number;
 use super::document::{Document, Format, Node};
-use super::json::Projection;
+use super::json::{Json, Projection};
 use super::xpath::{self, XPath};
 
 const MAX_LENGTH: usize = 2048;
@@ -59,8 +59,13 @@ pub(super) trait Selector: Debug + Send + Sync {
         visit: Visit<'_, 'a>,
     ) -> Result<Flow, String>;
 
+    /// The match, if there is one and the selector consists of JSON names and indexes.
+    fn lookup<'a>(&self, _context: Json<'a>) -> Option<Json<'a>> {
+        None
+    }
+
     /// The JSON value whose children it selects. `None` if it has no such notion, and `Some(None)` if the page lacks it.
-    fn container<'a>(&self, _document: &'a Document<'a>, _context: &Node<'a>) -> Option<Option<&'a Value>> {
+    fn container<'a>(&self, _document: &'a Document<'a>, _context: &Node<'a>) -> Option<Option<Json<'a>>> {
         None
     }
 
@@ -206,13 +211,13 @@ impl Selector for EmbeddedJson {
         Format::Json
     }
 
-    fn container<'a>(&self, document: &'a Document<'a>, context: &Node<'a>) -> Option<Option<&'a Value>> {
-        self.paths.first()?.container(document, &Node::Json(&Value::Null))?;
+    fn container<'a>(&self, document: &'a Document<'a>, context: &Node<'a>) -> Option<Option<Json<'a>>> {
+        self.paths.first()?.container(document, &Node::of_json(&Value::Null))?;
         let mut found = None;
         let mut search = |node| {
             for json in &document.embedded_json(&node)?.values {
                 for path in &self.paths {
-                    found = found.or_else(|| path.container(document, &Node::Json(json))?);
+                    found = found.or_else(|| path.container(document, &Node::of_json(json))?);
                 }
             }
             Ok(Flow::Continue)
@@ -236,7 +241,7 @@ impl Selector for EmbeddedJson {
                 // The first of a script's values that has the path counts.
                 for json in &embedded.values {
                     let mut has_path = false;
-                    let flow = path.select(document, &Node::Json(json), &mut |node| {
+                    let flow = path.select(document, &Node::of_json(json), &mut |node| {
                         has_path |= !node.is_null();
                         visit(node)
                     })?;
@@ -290,7 +295,7 @@ impl Selector for Inside {
                     return Ok(Flow::Continue);
                 } else if inner.reads(Format::Json) {
                     let embedded = document.embedded_json(&node)?;
-                    Node::Json(
+                    Node::of_json(
                         embedded.values.first().ok_or_else(|| embedded.error.clone().unwrap_or_default())?,
                     )
                 } else {
