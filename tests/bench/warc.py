@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Compares `dolomedes crawl --warc` with wget2, in pages per CPU-second.
+"""Compares `dolomedes crawl --warc` with `wget --warc-file`, in pages per CPU-second and in the size of the archive.
 
-Both crawl URL in turn on one core, with 32 requests at once and no delay, and save the bodies below TMPDIR. Use only a
-site that you serve yourself, on loopback. Its pages must end in .html or a slash, since wget2's files are counted.
+Both crawl URL in turn without a delay, and write below TMPDIR. Use only a site that you serve yourself, on loopback. Its
+pages must end in .html or a slash, since wget's files are counted.
 """
 
 import argparse
@@ -19,7 +19,7 @@ from pathlib import Path
 
 ASSETS = r".*\.(png|svg|css|js|txt|gif|jpg|ico|pdf)$"
 TIMEOUT_SECONDS = 600
-# wget2 exits with this code if any link is broken.
+# wget exits with this code if any link is broken.
 WGET_SERVER_ERROR = 8
 # The rates are comparable only if the page counts differ by less than this share.
 PAGE_TOLERANCE = 0.02
@@ -48,11 +48,10 @@ def dolomedes(program: str, url: str, directory: Path) -> tuple[int, list[Path]]
     return summary["ok"], list(directory.rglob("*.warc.gz"))
 
 
-def wget2(program: str, url: str, directory: Path) -> tuple[int, list[Path]]:
-    options = ["--quiet", "--recursive", "--level=inf", "--max-threads=32", "--reject-regex", ASSETS]
+def wget(program: str, url: str, directory: Path) -> tuple[int, list[Path]]:
+    options = ["--quiet", "--recursive", "--level=inf", "--warc-file=site", "--reject-regex", ASSETS]
     run([program, *options, url], directory, WGET_SERVER_ERROR)
-    files = list(directory.rglob("*.html"))
-    return len(files), files
+    return len(list(directory.rglob("*.html"))), list(directory.glob("*.warc.gz"))
 
 
 def measure(crawl: Callable[[str, str, Path], tuple[int, list[Path]]], program: str, url: str, scratch: str) -> Figures:
@@ -82,19 +81,18 @@ def main() -> None:
     args = parser.parse_args()
     if args.rounds < 1:
         parser.error("--rounds must be at least 1")
-    binary, wget = locate(args.binary), locate("wget2")
+    binary, peer = locate(args.binary), locate("wget")
 
-    os.sched_setaffinity(0, {min(os.sched_getaffinity(0))})
     ours, theirs = [], []
     # Files are kept until the end, because ext4 can be slow to create files just after many were deleted.
     with tempfile.TemporaryDirectory(prefix="dolomedes-bench-") as scratch:
         for _ in range(args.rounds):
             ours.append(measure(dolomedes, binary, args.url, scratch))
-            theirs.append(measure(wget2, wget, args.url, scratch))
+            theirs.append(measure(wget, peer, args.url, scratch))
             if abs(ours[-1]["pages"] / theirs[-1]["pages"] - 1) > PAGE_TOLERANCE:
-                sys.exit(f"dolomedes saved {ours[-1]['pages']} pages and wget2 {theirs[-1]['pages']}; use another site")
+                sys.exit(f"dolomedes saved {ours[-1]['pages']} pages and wget {theirs[-1]['pages']}; use another site")
     ratios = [round(a["pages_per_cpu_second"] / b["pages_per_cpu_second"], 2) for a, b in zip(ours, theirs, strict=True)]
-    results, ratio = {"dolomedes": medians(ours), "wget2": medians(theirs)}, round(statistics.median(ratios), 2)
+    results, ratio = {"dolomedes": medians(ours), "wget": medians(theirs)}, round(statistics.median(ratios), 2)
     if args.json:
         print(json.dumps({**results, "ratio": ratio, "ratios": ratios}))
         return

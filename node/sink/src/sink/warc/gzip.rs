@@ -1,109 +1,63 @@
-//! Writes one gzip member (RFC 1952) per WARC record. The compressor is reused, because creating one costs more than
-//! compressing a small record.
+//! Makes one gzip member (RFC 1952) of each WARC record.
 
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 
-use flate2::{Compress, Compression, FlushCompress, Status, read::GzEncoder};
+use flate2::{Compression, read::GzEncoder};
+use libdeflater::{CompressionLvl, Compressor};
 
 use super::record::WarcRecord;
-use crate::record::{Payload, read_block};
+use crate::record::{Attachment, Payload};
 
-const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
-/// At level 1, shorter records are stored: resetting the compressor clears 128 KiB, to save about 150 bytes.
+const MAX_LEVEL: u32 = 9;
+/// At level 1, shorter records are stored: their Huffman codes would cost as much time as those of a page, to save about 200 bytes.
 const MIN_COMPRESSED: usize = 1 << 10;
-/// The capacity that the output buffer keeps after a huge record.
-const MAX_RETAINED: usize = 4 << 20;
-/// The minimum free space that the compressor is given.
-const MIN_SPARE: usize = 16 << 10;
 
-/// The size of the pieces in which a record with an attachment is passed on.
-const PIECE: usize = 1 << 20;
-
+/// Is reused, because creating a compressor costs more than compressing a small record.
 pub(super) struct Members {
-    level: Compression,
-    deflate: Compress,
-    /// Whether speed matters more than size.
-    fast: bool,
-    out: Vec<u8>,
+    compressor: Compressor,
+    /// For short records, if speed matters more than size.
+    storer: Option<Compressor>,
+    input: Vec<u8>,
+    output: Vec<u8>,
 }
 
 impl Members {
     pub(super) fn new(level: u32) -> Self {
-        let fast = level <= 1;
-        let level = Compression::new(level.min(9));
-        Self { level, deflate: Compress::new(level, false), fast, out: Vec::new() }
-    }
-
-    /// Passes the member of `record` to `write` and returns its length. `fail` converts an error that is not one of `write`.
-    pub(super) fn write<E>(
-        &mut self,
-        record: &WarcRecord<'_>,
-        fail: impl Fn(io::Error) -> E,
-        mut write: impl FnMut(&[u8]) -> Result<(), E>,
-    ) -> Result<u64, E> {
-        let parts = record.parts();
-        let Some(attachment) = record.attachment() else {
-            let member = self.member(&parts).map_err(fail)?;
-            return write(member).map(|()| member.len() as u64);
-        };
-        let [header, head, _, end] = parts;
-        let body = Payload::Attached(attachment).reader().map_err(&fail)?;
-        let mut member = GzEncoder::new(header.chain(head).chain(body).chain(end), self.level);
-        let mut length = 0;
-        loop {
-            let piece = read_block(&mut member, PIECE).map_err(&fail)?;
-            if piece.is_empty() {
-                return Ok(length);
-            }
-            write(&piece)?;
-            length += piece.len() as u64;
+        let at = |level: u32| Compressor::new(CompressionLvl::new(level.cast_signed()).unwrap_or_default());
+        Self {
+            compressor: at(level.min(MAX_LEVEL)),
+            storer: (level == 1).then(|| at(0)),
+            input: Vec::new(),
+            output: Vec::new(),
         }
     }
 
     /// A member that holds the concatenation of `parts`.
-    fn member(&mut self, parts: &[&[u8]]) -> io::Result<&[u8]> {
-        self.out.clear();
-        self.out.shrink_to(MAX_RETAINED);
-        self.out.extend_from_slice(&HEADER);
-        let length: usize = parts.iter().map(|part| part.len()).sum();
-        if self.fast && length < MIN_COMPRESSED {
-            self.store(parts, length as u16);
-        } else {
-            self.compress(parts)?;
-        }
-        let mut crc = crc32fast::Hasher::new();
-        parts.iter().for_each(|part| crc.update(part));
-        self.out.extend_from_slice(&crc.finalize().to_le_bytes());
-        self.out.extend_from_slice(&(length as u32).to_le_bytes());
-        Ok(&self.out)
-    }
-
-    /// Writes a final stored block (RFC 1951, section 3.2.4).
-    fn store(&mut self, parts: &[&[u8]], length: u16) {
-        self.out.push(1);
-        self.out.extend_from_slice(&length.to_le_bytes());
-        self.out.extend_from_slice(&(!length).to_le_bytes());
-        parts.iter().for_each(|part| self.out.extend_from_slice(part));
-    }
-
-    fn compress(&mut self, parts: &[&[u8]]) -> io::Result<()> {
-        self.deflate.reset();
+    pub(super) fn member(&mut self, parts: &[&[u8]]) -> io::Result<Vec<u8>> {
+        self.input.clear();
         for part in parts {
-            let mut rest = *part;
-            while !rest.is_empty() {
-                self.out.reserve(MIN_SPARE.max(rest.len() / 4));
-                let before = self.deflate.total_in();
-                self.deflate.compress_vec(rest, &mut self.out, FlushCompress::None)?;
-                rest = &rest[(self.deflate.total_in() - before) as usize..];
-            }
+            self.input.extend_from_slice(part);
         }
-        loop {
-            self.out.reserve(MIN_SPARE);
-            if self.deflate.compress_vec(&[], &mut self.out, FlushCompress::Finish)? == Status::StreamEnd {
-                return Ok(());
-            }
+        let is_short = self.input.len() < MIN_COMPRESSED;
+        let compressor = self.storer.as_mut().filter(|_| is_short).unwrap_or(&mut self.compressor);
+        let bound = compressor.gzip_compress_bound(self.input.len());
+        if self.output.len() < bound {
+            self.output = vec![0; bound];
         }
+        let length = compressor.gzip_compress(&self.input, &mut self.output).map_err(io::Error::other)?;
+        Ok(self.output[..length].to_vec())
     }
+}
+
+/// The member of a record whose body does not fit in memory.
+pub(super) fn stream<'a>(
+    record: &'a WarcRecord<'_>,
+    body: &'a Attachment,
+    level: u32,
+) -> io::Result<impl Read + 'a> {
+    let [header, head, _, end] = record.parts();
+    let body = Payload::Attached(body).reader()?;
+    Ok(GzEncoder::new(header.chain(head).chain(body).chain(end), Compression::new(level.min(MAX_LEVEL))))
 }
 
 #[cfg(test)]
@@ -118,7 +72,7 @@ mod tests {
                 let text = "a".repeat(length);
                 let (head, tail) = text.as_bytes().split_at(length / 2);
                 let member = members.member(&[head, &[], tail]).unwrap();
-                assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(member)).unwrap(), text);
+                assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(&*member)).unwrap(), text);
             }
         }
     }

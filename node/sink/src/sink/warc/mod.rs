@@ -4,6 +4,7 @@
 //! when the job finishes. Files rotate by size, and the records of one fetch stay in one file.
 
 mod cdxj;
+mod encoder;
 mod gzip;
 mod post_key;
 mod record;
@@ -12,8 +13,8 @@ pub(super) mod whole;
 
 use std::path::{Path, PathBuf};
 
-use gzip::Members;
-use seen::SeenPayloads;
+use encoder::Encoder;
+use record::Fetch;
 
 use super::{
     Ledger, LedgerEntry, Result, Sink, SinkError,
@@ -25,6 +26,8 @@ use crate::record::{Attachment, Capture, Envelope, Rendering};
 pub(super) const NAME: &str = "warc";
 const DIR: &str = "warc";
 const INDEX: &str = "index.cdxj";
+/// Fetches are collected up to this size, to be compressed in parallel.
+const BATCH_BYTES: u64 = 4 << 20;
 
 /// How WARC files are written.
 #[derive(Clone, Debug)]
@@ -60,12 +63,14 @@ pub struct Warc {
     out: PathBuf,
     offsets: CommittedOffsets,
     options: WarcOptions,
-    members: Members,
-    seen: SeenPayloads,
+    encoder: Encoder,
+    /// Fetches that belong in the current file, and the sum of their sizes.
+    pending: Vec<Fetch>,
+    pending_bytes: u64,
     number: u32,
     current: Option<Current>,
     delivered: u64,
-    /// The last record that was written or skipped.
+    /// The last record that was taken or skipped.
     handled: u64,
 }
 
@@ -73,8 +78,6 @@ pub struct Warc {
 struct Current {
     warc: Output,
     index: Output,
-    /// The id of the file's warcinfo record. Unknown for a resumed file.
-    info_id: Option<String>,
 }
 
 impl Warc {
@@ -115,13 +118,13 @@ impl Warc {
             [warc, index] => Some(Current {
                 warc: Output::resume(&out, warc, &committed)?,
                 index: Output::resume(&out, index, &committed)?,
-                info_id: None,
             }),
             _ => None,
         };
         let mut sink = Self {
-            seen: SeenPayloads::new(options.seen_bytes),
-            members: Members::new(options.level),
+            encoder: Encoder::new(&options),
+            pending: Vec::new(),
+            pending_bytes: 0,
             out,
             offsets: offsets.clone(),
             options,
@@ -156,6 +159,23 @@ impl Warc {
         }
     }
 
+    /// Returns the bytes added to the file.
+    fn write_pending(&mut self) -> Result<u64> {
+        let name = self.file_name(self.number, "warc.gz");
+        let path = self.path(&name);
+        let Some(Current { warc, index }) = self.current.as_mut().filter(|_| !self.pending.is_empty()) else {
+            return Ok(0);
+        };
+        let before = warc.bytes();
+        let fail = |source| SinkError::io("compress a record for", &path, source);
+        let lines =
+            self.encoder.append(&mut self.pending, &name, before, fail, |bytes| warc.append(bytes))?;
+        index.append(lines.concat().as_bytes())?;
+        self.pending.clear();
+        self.pending_bytes = 0;
+        Ok(warc.bytes() - before)
+    }
+
     /// Closes the current file and starts the next. The offset lists the new file before it is created, so that a crash
     /// leaves no untracked file.
     fn rotate(&mut self) -> Result<()> {
@@ -179,7 +199,7 @@ impl Warc {
         self.offsets.store(NAME, &committed)?;
         self.delivered = self.handled;
         let [warc, index] = names.map(|name| Output::create(&self.path(&name), false));
-        self.current = Some(Current { warc: warc?, index: index?, info_id: None });
+        self.current = Some(Current { warc: warc?, index: index? });
         sync_dir(&self.out.join(DIR))
     }
 }
@@ -194,7 +214,7 @@ impl Sink for Warc {
     }
 
     fn write(&mut self, seq: u64, envelope: &Envelope) -> Result<u64> {
-        self.write_captured(seq, envelope, None, &Rendering::default(), None)
+        Ok(self.write_captured(seq, envelope, None, &Rendering::default(), None)? + self.write_pending()?)
     }
 
     fn write_captured(
@@ -205,38 +225,24 @@ impl Sink for Warc {
         rendering: &Rendering,
         attachment: Option<&Attachment>,
     ) -> Result<u64> {
-        let Some(exchange) = &envelope.exchange else {
+        let Some(fetch) = Fetch::new(envelope, capture, rendering, attachment) else {
             self.handled = seq;
             return Ok(0);
         };
         if self.current.as_ref().is_none_or(|it| it.warc.bytes() >= self.options.rotate_bytes) {
             self.rotate()?;
         }
-        let file_name = self.file_name(self.number, "warc.gz");
-        let Some(current) = &mut self.current else { return Ok(0) };
-        let before = current.warc.bytes();
-        let fail =
-            |source| SinkError::io("compress a record for", self.out.join(DIR).join(&file_name), source);
-        if before == 0 {
-            let (id, written) = record::warcinfo(&file_name, exchange, &self.options.info);
-            self.members.write(&written, fail, |bytes| current.warc.append(bytes))?;
-            current.info_id = Some(id);
-        }
-        let info_id = current.info_id.as_deref();
-        for written in
-            record::fetch(envelope, exchange, capture, rendering, attachment, info_id, &mut self.seen)
-        {
-            let offset = current.warc.bytes();
-            let length = self.members.write(&written, fail, |bytes| current.warc.append(bytes))?;
-            if let Some(entry) = &written.entry {
-                current.index.append(cdxj::line(entry, offset, length, &file_name).as_bytes())?;
-            }
-        }
+        self.pending_bytes += fetch.bytes();
+        self.pending.push(fetch);
         self.handled = seq;
-        Ok(current.warc.bytes() - before)
+        // Nothing is pending once the file may be full, so it rotates by its true size.
+        let written = self.current.as_ref().map_or(0, |current| current.warc.bytes());
+        let room = self.options.rotate_bytes.saturating_sub(written);
+        if self.pending_bytes >= room.min(BATCH_BYTES) { self.write_pending() } else { Ok(0) }
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {
+        self.write_pending()?;
         let mut files = Vec::new();
         if let Some(current) = &mut self.current {
             for (output, extension) in [(&mut current.warc, "warc.gz"), (&mut current.index, "cdxj")] {

@@ -15,7 +15,65 @@ const REVISIT: &str = "http://netpreserve.org/warc/1.1/revisit/identical-payload
 const NOT_MODIFIED: &str = "http://netpreserve.org/warc/1.1/revisit/server-not-modified";
 const CONFORMS_TO: &str = "http://iipc.github.io/warc-specifications/specifications/warc-format/warc-1.1/";
 
-/// A record ready to be compressed.
+/// What is archived of one page.
+pub(super) struct Fetch {
+    /// Without its exchange.
+    envelope: Envelope,
+    pub(super) exchange: Exchange,
+    capture: Option<Capture>,
+    rendering: Rendering,
+    attachment: Option<Attachment>,
+}
+
+impl Fetch {
+    /// `None` if the record has no exchange. The bodies are shared, not copied.
+    pub(super) fn new(
+        envelope: &Envelope,
+        capture: Option<&Capture>,
+        rendering: &Rendering,
+        attachment: Option<&Attachment>,
+    ) -> Option<Self> {
+        let mut envelope = envelope.clone();
+        let exchange = envelope.exchange.take()?;
+        Some(Self {
+            envelope,
+            exchange,
+            capture: capture.cloned(),
+            rendering: rendering.clone(),
+            attachment: attachment.cloned(),
+        })
+    }
+
+    /// A generous estimate of the size of its records.
+    pub(super) fn bytes(&self) -> u64 {
+        const WARC_HEADERS: usize = 4 << 10;
+        let mut bytes = self.envelope.line.len() + self.rendering.dom.as_ref().map_or(0, |dom| dom.len());
+        for it in [&self.exchange].into_iter().chain(&self.rendering.resources) {
+            bytes += WARC_HEADERS
+                + 8 * it.url.len()
+                + it.request_head.len()
+                + it.response_head.len()
+                + it.body.len();
+        }
+        bytes as u64 + self.attachment.as_ref().map_or(0, |attachment| attachment.body.length)
+    }
+
+    /// That of the page's body. The crawl may have computed it already.
+    pub(super) fn payload_digest(&self) -> Digest {
+        let exchange = &self.exchange;
+        let own = self
+            .capture
+            .as_ref()
+            .filter(|it| it.fetched_at_ms == exchange.fetched_at_ms && it.url == exchange.url);
+        let known = match &self.attachment {
+            Some(attachment) => Some(&attachment.body.sha1),
+            None => own.map(|it| &it.digest),
+        };
+        known.and_then(|it| it[..].try_into().ok()).unwrap_or_else(|| sha1(&[&exchange.body]))
+    }
+}
+
+/// A record that only lacks [the end of its header](Self::end_header).
 pub(super) struct WarcRecord<'a> {
     header: Vec<u8>,
     block: Block<'a>,
@@ -30,6 +88,15 @@ enum Block<'a> {
 }
 
 impl WarcRecord<'_> {
+    /// Adds the block's digest. That is optional, and would take another pass over an attachment.
+    pub(super) fn end_header(&mut self) {
+        if self.attachment().is_none() {
+            let digest = sha1(&self.parts()[1..3]);
+            push(&mut self.header, "WARC-Block-Digest", sha1_text(&digest));
+        }
+        self.header.extend_from_slice(b"\r\n");
+    }
+
     /// Its bytes. The [attachment](Self::attachment) belongs before the last part.
     pub(super) fn parts(&self) -> [&[u8]; 4] {
         match &self.block {
@@ -63,19 +130,15 @@ pub(super) fn warcinfo(
     let id = urn(&uuid(&[file_name.as_bytes(), first.url.as_bytes(), &first.fetched_at_ms.to_be_bytes()]));
     let mut header = begin("warcinfo", &id, &rfc3339_ms(first.fetched_at_ms));
     push(&mut header, "WARC-Filename", file_name);
-    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
-    end(&mut header, "application/warc-fields", block.len() as u64);
+    describe_block(&mut header, "application/warc-fields", block.len() as u64);
     (id, WarcRecord { header, block: Block::Own(block), entry: None })
 }
 
 /// The records of one page: response or revisit, request and metadata, then the same for each resource that a browser has
 /// requested, then the DOM.
 pub(super) fn fetch<'a>(
-    envelope: &Envelope,
-    exchange: &'a Exchange,
-    capture: Option<&Capture>,
-    rendering: &'a Rendering,
-    attachment: Option<&'a Attachment>,
+    Fetch { envelope, exchange, capture, rendering, attachment }: &'a Fetch,
+    payload: Digest,
     info_id: Option<&str>,
     seen: &mut SeenPayloads,
 ) -> Vec<WarcRecord<'a>> {
@@ -98,7 +161,8 @@ pub(super) fn fetch<'a>(
         let (response_id, line) = (id_of("response"), is_page.then_some(&envelope.line));
         let about = CommonHeaders {
             exchange,
-            body: Payload::of(&exchange.body, attachment.filter(|_| is_page)),
+            body: Payload::of(&exchange.body, attachment.as_ref().filter(|_| is_page)),
+            payload: if is_page { payload } else { sha1(&[&exchange.body]) },
             url: escape_url(&exchange.url),
             canonical: line.and_then(|line| canonical_url(line, &exchange.url)),
             request: line.and_then(|line| built_request(line)),
@@ -108,7 +172,7 @@ pub(super) fn fetch<'a>(
             info_id,
             response: urn(&response_id),
         };
-        let (request_id, capture) = (urn(&id_of("request")), capture.filter(|_| is_page));
+        let (request_id, capture) = (urn(&id_of("request")), capture.as_ref().filter(|_| is_page));
         let response = match capture {
             Some(original) if cdxj::status(&exchange.response_head) == "304" => {
                 not_modified(&about, &request_id, original)
@@ -129,8 +193,7 @@ fn conversion<'a>(about: &CommonHeaders<'a, '_>, id: &str, html: &'a [u8]) -> Wa
     let mut header = about.begin("conversion", id);
     push(&mut header, crate::archive::RENDERING, "output");
     push(&mut header, "WARC-Refers-To", &about.response);
-    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[html])));
-    end(&mut header, "text/html; charset=utf-8", html.len() as u64);
+    describe_block(&mut header, "text/html; charset=utf-8", html.len() as u64);
     WarcRecord { header, block: Block::Shared(html, &[]), entry: None }
 }
 
@@ -162,6 +225,7 @@ fn built_request(line: &[u8]) -> Option<String> {
 struct CommonHeaders<'a, 'b> {
     exchange: &'a Exchange,
     body: Payload<'a>,
+    payload: Digest,
     url: String,
     canonical: Option<String>,
     request: Option<String>,
@@ -213,8 +277,7 @@ fn not_modified<'a>(about: &CommonHeaders<'a, '_>, request_id: &str, original: &
     push(&mut header, "WARC-Refers-To-Target-URI", escape_url(&original.url));
     push(&mut header, "WARC-Refers-To-Date", rfc3339_ms(original.fetched_at_ms));
     push(&mut header, "WARC-Payload-Digest", &digest);
-    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[])));
-    end(&mut header, "application/http; msgtype=response", 0);
+    describe_block(&mut header, "application/http; msgtype=response", 0);
     let (url, fetched_at_ms) = (about.url.clone(), about.exchange.fetched_at_ms);
     let entry = Entry { url, fetched_at_ms, request: &[], response_head: &[], digest, revisit: true };
     WarcRecord { header, block: Block::Own(Vec::new()), entry: Some(entry) }
@@ -229,12 +292,7 @@ fn response<'a>(
     seen: &mut SeenPayloads,
 ) -> WarcRecord<'a> {
     let exchange = about.exchange;
-    let own = capture.filter(|it| it.fetched_at_ms == exchange.fetched_at_ms && it.url == exchange.url);
-    let known = match about.body {
-        Payload::Inline(_) => own.map(|it| &it.digest),
-        Payload::Attached(attachment) => Some(&attachment.body.sha1),
-    };
-    let payload = known.and_then(|it| it[..].try_into().ok()).unwrap_or_else(|| sha1(&[&exchange.body]));
+    let payload = about.payload;
     // Truncated payloads may differ in their missing part, and deduplicating an empty one saves nothing.
     // Replay tools find an original by its URL alone.
     let is_get = exchange.request_head.is_empty() || exchange.request_head.starts_with(b"GET ");
@@ -248,11 +306,7 @@ fn response<'a>(
     push(&mut header, "WARC-Payload-Digest", &digest);
     let body = if original.is_some() { Payload::Inline(&[]) } else { about.body };
     let block = match body {
-        Payload::Inline(bytes) => {
-            push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&exchange.response_head, bytes])));
-            Block::Shared(&exchange.response_head, bytes)
-        }
-        // The block's digest is optional, and would take another pass over the file.
+        Payload::Inline(bytes) => Block::Shared(&exchange.response_head, bytes),
         Payload::Attached(attachment) => Block::Attached(&exchange.response_head, attachment),
     };
     match &original {
@@ -272,7 +326,11 @@ fn response<'a>(
     if let Some(reason) = exchange.truncated {
         push(&mut header, "WARC-Truncated", reason.word());
     }
-    end(&mut header, "application/http; msgtype=response", exchange.response_head.len() as u64 + body.len());
+    describe_block(
+        &mut header,
+        "application/http; msgtype=response",
+        exchange.response_head.len() as u64 + body.len(),
+    );
     let entry = Entry {
         url: about.url.clone(),
         fetched_at_ms: exchange.fetched_at_ms,
@@ -289,8 +347,7 @@ fn request<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
     let mut header = about.begin("request", id);
     about.protocols(&mut header);
     push(&mut header, "WARC-Concurrent-To", &about.response);
-    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[head])));
-    end(&mut header, "application/http; msgtype=request", head.len() as u64);
+    describe_block(&mut header, "application/http; msgtype=request", head.len() as u64);
     WarcRecord { header, block: Block::Shared(head, &[]), entry: None }
 }
 
@@ -307,8 +364,7 @@ fn metadata<'a>(about: &CommonHeaders<'a, '_>, id: &str) -> WarcRecord<'a> {
     }
     let mut header = about.begin("metadata", id);
     push(&mut header, "WARC-Concurrent-To", &about.response);
-    push(&mut header, "WARC-Block-Digest", sha1_text(&sha1(&[&block])));
-    end(&mut header, "application/warc-fields", block.len() as u64);
+    describe_block(&mut header, "application/warc-fields", block.len() as u64);
     WarcRecord { header, block: Block::Own(block), entry: None }
 }
 
@@ -321,10 +377,9 @@ fn begin(kind: &str, id: &str, date: &str) -> Vec<u8> {
     header
 }
 
-fn end(header: &mut Vec<u8>, content_type: &str, length: u64) {
+fn describe_block(header: &mut Vec<u8>, content_type: &str, length: u64) {
     push(header, "Content-Type", content_type);
     push(header, "Content-Length", length.to_string());
-    header.extend_from_slice(b"\r\n");
 }
 
 fn push(out: &mut Vec<u8>, name: &str, value: impl AsRef<str>) {
