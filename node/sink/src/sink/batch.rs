@@ -4,6 +4,7 @@ use std::{borrow::Cow, collections::BTreeMap, ops::RangeInclusive, path::PathBuf
 
 use bytes::Bytes;
 use dolomedes_storage::spool::{SpoolEntry, SpoolReader};
+use memchr::memmem::Finder;
 use serde::Deserialize;
 
 use super::{
@@ -128,6 +129,7 @@ struct Tables<'a> {
     columns: Columns,
     pages: Table,
     has_metadata: bool,
+    metadata_key: Finder<'static>,
     /// In order of appearance, so that the older type of a field is seen first.
     items: Vec<Table>,
     /// Indexes into `items` by rule, version and whether the items have a `change`.
@@ -143,6 +145,7 @@ impl<'a> Tables<'a> {
             columns,
             pages,
             has_metadata: false,
+            metadata_key: Finder::new(br#","metadata":{"#),
             items: Vec::new(),
             positions: BTreeMap::new(),
             rejected: Vec::new(),
@@ -152,7 +155,7 @@ impl<'a> Tables<'a> {
     fn add(&mut self, sequence: i64, record: &Record) -> anyhow::Result<()> {
         if let Some(line) = &record.page {
             // Quotes within a string are escaped, so this can only be a key.
-            if !self.has_metadata && memchr::memmem::find(line, br#","metadata":{"#).is_some() {
+            if !self.has_metadata && self.metadata_key.find(line).is_some() {
                 let wider = table(Schema::pages_with_metadata(), self.stream, self.columns);
                 let earlier = std::mem::replace(&mut self.pages, wider).sources;
                 earlier.into_iter().try_for_each(|source| self.pages.push(source))?;

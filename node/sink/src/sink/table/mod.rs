@@ -5,6 +5,7 @@ mod schema;
 
 use std::ops::Range;
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
@@ -61,7 +62,8 @@ impl Table {
         if let Some((at, name)) = &self.job {
             cells[*at] = Cell::Text(name.clone());
         }
-        json::Row { columns, cells: &mut cells, text: &mut self.text, next: 0 }.read("", line)?;
+        let mut row = json::Row { columns, cells: &mut cells, text: &mut self.text, next: 0 };
+        row.read("", line).context("the line is not a JSON object")?;
         self.rows.push(cells.into());
         self.sources.push(source);
         Ok(())
@@ -107,7 +109,7 @@ fn number(value: &str) -> Option<f64> {
     Some(number)
 }
 
-#[inline]
+#[inline(always)]
 fn scalar(value: &str, kind: Kind, text: &mut String) -> Option<Cell> {
     match kind {
         _ if value == "null" => None,
