@@ -14,11 +14,15 @@ const INTRODUCTION: &str = "\
 <!-- Generated from the clap definitions. Update with: UPDATE_DOCS=1 tests/run -E 'test(cli::reference)' -->
 
 [Configuration](configuration.md) describes units and options files. Flags that several commands share are described at the first of them.
+`[CONNECTION]` stands for `--to`, `--token`, `--data-dir` and `--insecure`, as in [rules publish](#dolomedes-rules-publish). `[--json]` prints the result as JSON.
 ";
 /// Fewer flags are repeated, which is shorter than a reference to another command.
 const MIN_SHARED: usize = 3;
+const CONNECTION: [&str; 4] = ["to", "token", "data-dir", "insecure"];
+/// Descriptions of `--json` that the introduction covers.
+const PLAIN_JSON: [&str; 2] = ["Print one JSON object", "Print the result as JSON"];
 
-/// The command that has each row of a table first.
+/// The command that has each row of a list first.
 type Described = HashMap<String, String>;
 
 fn render(command: &mut Command, page: &mut String, described: &mut Described) {
@@ -26,11 +30,16 @@ fn render(command: &mut Command, page: &mut String, described: &mut Described) {
     let name = command.get_bin_name().unwrap_or(command.get_name());
     let level = if name.split(' ').count() > 2 { "###" } else { "##" };
     let about = command.get_long_about().or(command.get_about()).expect("every command has a description");
-    writeln!(page, "\n{level} {name}\n\n{about}\n\n```text\n{usage}\n```").unwrap();
+    writeln!(page, "\n{level} {name}\n\n{about}").unwrap();
     let shown = |arg: &&Arg| {
         !arg.is_hide_set() && arg.get_id() != "help" && !(arg.get_id() == "log_format" && name.contains(' '))
     };
-    let arguments: Vec<&Arg> = command.get_arguments().filter(shown).collect();
+    let mut arguments: Vec<&Arg> = command.get_arguments().filter(shown).collect();
+    let options = take_common(&mut arguments, described);
+    if !command.has_subcommands() {
+        let usage = usage.trim_start_matches("Usage: ").replace("[OPTIONS]", &options);
+        writeln!(page, "\n`{usage}`").unwrap();
+    }
     render_arguments(name, &arguments, page, described);
     if let Some(notes) = command.get_after_help() {
         writeln!(page, "\n{notes}").unwrap();
@@ -38,6 +47,31 @@ fn render(command: &mut Command, page: &mut String, described: &mut Described) {
     for child in command.get_subcommands_mut().filter(|it| it.get_name() != "help" && !it.is_hide_set()) {
         render(child, page, described);
     }
+}
+
+/// Removes the arguments that the usage line explains, and returns the options for that line.
+fn take_common(arguments: &mut Vec<&Arg>, described: &Described) -> String {
+    let mut options = "[OPTIONS]".to_owned();
+    let connects = |arg: &Arg| {
+        arg.get_long().is_some_and(|flag| CONNECTION.contains(&flag)) && described.contains_key(&row(arg))
+    };
+    if arguments.iter().filter(|arg| connects(arg)).count() == CONNECTION.len() {
+        arguments.retain(|arg| !connects(arg));
+        options += " [CONNECTION]";
+    }
+    if let Some(index) = arguments.iter().position(|arg| PLAIN_JSON.contains(&help(arg).as_str())) {
+        arguments.remove(index);
+        options += " [--json]";
+    }
+    // "Job name" adds nothing to `job show <NAME>`.
+    arguments.retain(|arg| {
+        !(arg.is_positional() && matches!(help(arg).split_once(' '), None | Some((_, "name"))))
+    });
+    options
+}
+
+fn help(arg: &Arg) -> String {
+    arg.get_help().unwrap_or_else(|| panic!("{arg} has no help")).to_string()
 }
 
 fn render_arguments(name: &str, arguments: &[&Arg], page: &mut String, described: &mut Described) {
@@ -56,7 +90,7 @@ fn render_arguments(name: &str, arguments: &[&Arg], page: &mut String, described
         }
     }
     if !rows.is_empty() {
-        write!(page, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();
+        write!(page, "\n{rows}").unwrap();
     }
     for (first, flags) in shared {
         let anchor = first.replace(' ', "-");
@@ -71,7 +105,7 @@ fn render_arguments(name: &str, arguments: &[&Arg], page: &mut String, described
 }
 
 fn row(arg: &Arg) -> String {
-    let mut help = arg.get_help().unwrap_or_else(|| panic!("{arg} has no help")).to_string();
+    let mut help = help(arg);
     if arg.get_action().takes_values() {
         let values: Vec<_> = arg.get_possible_values().iter().map(|it| it.get_name().to_owned()).collect();
         let default = arg.get_default_values().iter().map(|it| it.display().to_string()).collect();
@@ -83,7 +117,7 @@ fn row(arg: &Arg) -> String {
         }
     }
     let short = arg.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
-    format!("| `{short}{}` | {} |\n", arg.to_string().replace('|', "\\|"), help.replace('|', "\\|"))
+    format!("- `{short}{arg}`: {help}\n")
 }
 
 #[test]
