@@ -16,24 +16,38 @@ impl From<ReplyError> for Stop {
 }
 
 impl Crawler {
+    /// Makes it commit as an embedded crawl does. Its commands must be applied in order.
+    pub(crate) fn carry_links(&mut self) {
+        self.pipeline.carry_links();
+    }
+
     /// Feeds the backlog to the pipeline and runs its effects.
     pub(super) fn commit(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         loop {
             while let Some(result) = self.backlog.pop_front_if(|_| self.pipeline.has_room()) {
                 self.pipeline.push(result, context.now);
             }
+            self.pipeline.hurry(&self.scheduler, context.now);
             match self.pipeline.poll(context.now, context.files.committed_offset()) {
                 Some(Effect::Put(messages)) => {
                     self.commands.push((Command::Put { queue: self.queue, messages }, Waiter::Put));
                 }
                 Some(Effect::Spool(records)) => self.spool(context, records)?,
-                Some(Effect::Complete(command)) => self.commands.push((command, Waiter::Completed)),
+                Some(Effect::Complete(command)) => {
+                    let messages = self.pipeline.take_carried();
+                    if !messages.is_empty() {
+                        self.commands
+                            .push((Command::Put { queue: self.queue, messages }, Waiter::CarriedPut));
+                    }
+                    self.commands.push((command, Waiter::Completed));
+                }
                 Some(Effect::Deliver(verdicts)) => self.add_verdicts(context, verdicts),
                 Some(Effect::Committed(batch)) => self.committed(&batch, context.now),
                 None if self.pipeline.has_room() && !self.backlog.is_empty() => {}
                 None => break,
             }
         }
+        self.pipeline.announce_links(&mut self.scheduler, context.now);
         if !self.verdicts.is_empty() && !self.delivering {
             self.delivering = true;
             let at = context.at.true_ms + context.environment.rng.u64(1..=SYNC_SINK_MS);

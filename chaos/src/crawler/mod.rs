@@ -95,6 +95,7 @@ pub(crate) enum Waiter {
     Claimed { asked_at: u64 },
     Renewed { leases: Vec<LeaseRef>, asked_at: u64 },
     Put,
+    CarriedPut,
     Completed,
 }
 
@@ -157,8 +158,9 @@ impl Crawler {
         context: &Context<'_>,
         queue: QueueId,
         attached: &Attached,
-        scheduler: HostScheduler,
+        mut scheduler: HostScheduler,
     ) -> Self {
+        scheduler.enable_prefetch();
         let (consumer, last_sequence) = (attached.consumer, context.files.last_sequence());
         Self {
             queue,
@@ -218,6 +220,11 @@ impl Crawler {
         }
         while let Some(start) = self.scheduler.poll_start(now) {
             self.start(context, start)?;
+        }
+        // A host that is now running low needs its links committed, ahead of its refill.
+        self.commit(context)?;
+        while let Some(returned) = self.scheduler.poll_return(now) {
+            self.finish(returned.into());
         }
         if let Some(plan) = self.scheduler.claim_plan(now) {
             let claim = Command::Claim {
@@ -335,6 +342,11 @@ impl Crawler {
                 (FetchResult::Response { status: *status, retry_after_ms: *retry_after_ms }, Some(*status))
             }
         };
+        let mut outlinks = Vec::new();
+        if let Answer::Response { status: 200 | 404, links, .. } = &answer {
+            outlinks.extend(links.iter().map(|link| message(link, work.task.depth + 1)));
+        }
+        self.scheduler.handle_links(host, &outlinks, context.now);
         let mut after = self.scheduler.handle_result(host, Some(result), context.now);
         if let Answer::Response { retry_after_ms: Some(wait_ms), .. } = answer {
             context.environment.politeness.retry_after(
@@ -348,10 +360,8 @@ impl Crawler {
         if context.environment.sabotage == Sabotage::HoldNotReplicated {
             after.pace = Some(PolitenessUpdate { hold_ms: 0, delay_ms: 0, note: None });
         }
-        let mut outlinks = Vec::new();
         let (outcome, class) = match answer {
-            Answer::Response { status: status @ (200 | 404), bytes, links, .. } => {
-                outlinks.extend(links.iter().map(|link| message(link, work.task.depth + 1)));
+            Answer::Response { status: status @ (200 | 404), bytes, .. } => {
                 let class = if status == 200 { Class::Ok } else { Class::ErrorStatus };
                 (Outcome::Done { units: 1, bytes }, Some(class))
             }
@@ -363,6 +373,7 @@ impl Crawler {
         };
         context.trace(format!("got {status:?} for {url}: {outcome:?}"));
         let finished = Finished::new(lease, work.id, work.attempt, outcome, after);
+        let finished = finished.of_fast_host(self.scheduler.is_fast(host));
         self.finish(finished.with_outlinks(outlinks).with_record(class.map(|class| record(class, url))));
     }
 
@@ -425,6 +436,7 @@ impl Crawler {
                 }
             }
             (Waiter::Put, reply) => self.handle_put(context, reply)?,
+            (Waiter::CarriedPut, Reply::Put(_)) => {}
             (Waiter::Completed, reply) => self.handle_completed(context, reply)?,
             (waiter, reply) => {
                 return Err(broken("2: answers", format!("{waiter:?} was answered with {reply:?}")));

@@ -43,7 +43,8 @@ impl Node {
         let already_finished = before == Some(finished) && state == Some(finished);
         world.opening = false;
         let scheduler = HostScheduler::new(limits(world));
-        let crawler = Crawler::new(&world.context(), queue, &attached, scheduler);
+        let mut crawler = Crawler::new(&world.context(), queue, &attached, scheduler);
+        crawler.carry_links();
         Ok(Self::new(log, crawler, already_finished))
     }
 }

@@ -8,7 +8,7 @@ use dolomedes_netproto::backoff::Backoff;
 use dolomedes_raft::{
     cluster::{ClusterNode, META},
     command::{
-        Command, Extension, QueueId, Reply,
+        Claimed, Command, Extension, QueueId, Reply,
         reconcile::{Survey, Surveyed},
         shards::{Action, Query, owner, shard_name, slot_of, split_name},
         shortfalls::{self, SetShortfall, Shortfall},
@@ -17,6 +17,7 @@ use dolomedes_raft::{
     machine::read::{QueueInfo, State},
     shards::Groups as _,
 };
+use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -24,6 +25,9 @@ use crate::{model::job::JOB, politeness::shared::SharedHosts};
 
 /// The delays between attempts to reach a cluster's leader.
 const BACKOFF: Backoff = Backoff::from_millis(20, 500);
+
+/// The outcome of a command.
+pub(crate) type Answer = Result<Reply, SubmitError>;
 
 /// A handle for commands and reads on a job's queue. Cheap to clone.
 #[derive(Clone)]
@@ -76,11 +80,37 @@ impl Frontier {
     /// [`SubmitError::Unknown`] only for claims.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
         let shared = match self {
-            Self::Embedded(group) => return group.submit(command).await,
+            Self::Embedded(group) => {
+                return match empty_claim(group, &command) {
+                    Some(claimed) => Ok(Reply::Claimed(claimed)),
+                    None => group.submit(command).await,
+                };
+            }
             Self::Cluster(shared) => shared,
         };
         let idempotent = !matches!(command, Command::Claim { .. });
         shared.with_retries(idempotent, || shared.node.submit(shared.group, command.clone())).await
+    }
+
+    /// Submits commands that are applied in this order, and returns an answer for each. In an embedded queue they share a log entry.
+    pub(crate) async fn submit_in_order(&self, commands: Vec<Command>) -> Vec<Answer> {
+        if let Self::Embedded(group) = self {
+            return group.submit_together(commands).await;
+        }
+        let mut answers: Vec<Answer> = Vec::with_capacity(commands.len());
+        for command in commands {
+            let has_failed = answers.last().is_some_and(Result::is_err);
+            answers.push(if has_failed { Err(SubmitError::Closed) } else { self.submit(command).await });
+        }
+        answers
+    }
+
+    /// Submits commands that do not depend on each other, in few log entries.
+    pub(crate) async fn submit_all(&self, commands: Vec<Command>) -> Vec<Answer> {
+        match self {
+            Self::Embedded(group) => group.submit_together(commands).await,
+            Self::Cluster(_) => join_all(commands.into_iter().map(|command| self.submit(command))).await,
+        }
     }
 
     /// The approximate number of nodes that work on the job.
@@ -299,6 +329,17 @@ impl Frontier {
         };
         Ok(found.map(|consumer| consumer.judged_upto))
     }
+}
+
+/// The reply to `command`, if it is a claim that would change nothing and so needs no log entry.
+fn empty_claim(group: &Group, command: &Command) -> Option<Claimed> {
+    if !matches!(command, Command::Claim { more, .. } if more.is_empty()) {
+        return None;
+    }
+    let read = group.view(|reader, generation| {
+        State::new(reader, group.number(), generation).at(group.now()).empty_claim(command)
+    });
+    read.ok()?
 }
 
 impl Shared {

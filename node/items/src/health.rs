@@ -29,7 +29,7 @@ struct Rule {
     successes: u32,
     /// The highest number of successes in a sample since the last warning.
     best: u32,
-    has_unchanged_items: bool,
+    has_uncounted_items: bool,
     may_be_idle: bool,
     duplicates: u64,
 }
@@ -83,7 +83,14 @@ impl Health {
 
     /// Notes that a page was not downloaded again, so that any rule may have results that are not counted.
     pub fn confirm(&mut self) {
-        self.rules.values_mut().for_each(|rule| rule.has_unchanged_items = true);
+        self.rules.values_mut().for_each(|rule| rule.has_uncounted_items = true);
+    }
+
+    /// Notes that a rule has had results, perhaps on another node or in an earlier run.
+    pub fn confirm_rule(&mut self, name: &str) {
+        if let Some(rule) = self.rules.get_mut(name) {
+            rule.has_uncounted_items = true;
+        }
     }
 
     /// Warnings for the rules that have had no result so far.
@@ -125,7 +132,7 @@ impl Rule {
         let RuleCounts { pages, items, empty, missing_required, .. } = self.counts;
         let problem = match (pages, items) {
             _ if self.offered == 0 => return None,
-            (_, 0) if self.has_unchanged_items => return None,
+            (_, 0) if self.has_uncounted_items => return None,
             (0, _) if self.may_be_idle => return None,
             (0, _) => "has matched no page; check its `match`",
             _ if empty == pages => "has produced no item; check its selectors",

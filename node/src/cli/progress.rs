@@ -137,11 +137,12 @@ impl Meter {
         let lag =
             |sink: &dolomedes_sink::sink::SinkStatus| format!(", {} lag {}", sink.name, HumanCount(sink.lag));
         let lags: String = watch.sinks().iter().skip(1).map(lag).collect();
+        let limit = watch.bottleneck().map(|cause| format!(", limited by {cause}")).unwrap_or_default();
         let counters = watch.counters();
         let errors: Vec<String> =
             stats.errors().iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         format!(
-            "{} pages, {:.0}/s, {}, queue {} (+{} delayed), {} in flight, {} hosts{}{lags}{}{}",
+            "{} pages, {:.0}/s, {}, queue {} (+{} delayed), {} in flight, {} hosts{}{lags}{limit}{}{}",
             HumanCount(pages),
             self.rate,
             HumanBytes(Stats::get(&stats.bytes_wire)),

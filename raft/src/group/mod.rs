@@ -327,11 +327,29 @@ impl Group {
 
     pub(crate) fn submit_operation(&self, command: Operation) -> BoxFuture<'_, Result<Reply, SubmitError>> {
         let candidates = self.duplicate_candidates(&command);
-        let prepare = move |command| match candidates {
+        Box::pin(self.inner.queue.submit(command, move |command| self.prepare(command, candidates)))
+    }
+
+    /// Submits commands that are applied in order, and normally share a log entry. After a crash, a prefix of them is applied.
+    #[doc(hidden)]
+    pub fn submit_together(&self, commands: Vec<Command>) -> BoxFuture<'_, Vec<Result<Reply, SubmitError>>> {
+        Box::pin(async move {
+            let count = commands.len();
+            let commands = commands.into_iter().map(Operation::from).collect();
+            let prepare = |command| {
+                let candidates = self.duplicate_candidates(&command);
+                self.prepare(command, candidates)
+            };
+            let answers = self.inner.queue.submit_together(commands, prepare).await;
+            answers.unwrap_or_else(|error| vec![Err(error); count])
+        })
+    }
+
+    fn prepare(&self, command: Operation, duplicate_candidates: Option<Vec<usize>>) -> Prepared {
+        match duplicate_candidates {
             Some(candidates) => Prepared::Running(self.without_duplicates(command, candidates)),
             None => Prepared::Ready(command),
-        };
-        Box::pin(self.inner.queue.submit(command, prepare))
+        }
     }
 
     /// Like [`submit`](Self::submit), but fails if the queue is full. The command is queued on return, and the future

@@ -91,6 +91,8 @@ struct Queued<C = Prepared> {
     reply: oneshot::Sender<Answer>,
     /// Queue capacity, released with the reply.
     _room: OwnedSemaphorePermit,
+    /// The next command is being sent, and belongs in the same entry.
+    is_followed: bool,
 }
 
 /// The submitting side of the queue.
@@ -119,7 +121,7 @@ impl Queue {
             let room = self.room.clone().acquire_many_owned(bytes as u32).await;
             let _room = room.map_err(|_| SubmitError::Closed)?;
             let (reply, receiver) = oneshot::channel();
-            let queued = Queued { command: prepare(command), bytes, reply, _room };
+            let queued = Queued { command: prepare(command), bytes, reply, _room, is_followed: false };
             self.sender.send(queued).await.map_err(|_| SubmitError::Closed)?;
             receiver
         };
@@ -127,6 +129,41 @@ impl Queue {
             self.wake.notify_one();
         }
         receiver.await.unwrap_or(Err(SubmitError::Unknown))
+    }
+
+    /// As [`Self::submit`], for commands that share an entry unless that is full. An outer error means that none was accepted.
+    pub(super) async fn submit_together(
+        &self,
+        commands: Vec<Operation>,
+        prepare: impl Fn(Operation) -> Prepared,
+    ) -> Result<Vec<Answer>, SubmitError> {
+        let weights = commands.iter().map(checked_weight).collect::<Result<Vec<_>, _>>()?;
+        let total: usize = weights.iter().sum();
+        let count = commands.len();
+        if total > QUEUED_BYTES || count > ENTRY_COMMANDS {
+            return Err(SubmitError::TooLarge { bytes: total });
+        }
+        let mut receivers = Vec::with_capacity(count);
+        {
+            let _turn = self.gate.lock().await;
+            let room = self.room.clone().acquire_many_owned(total as u32).await;
+            let mut room = room.map_err(|_| SubmitError::Closed)?;
+            let slots = self.sender.reserve_many(count).await.map_err(|_| SubmitError::Closed)?;
+            // Nothing waits from here on, so a caller that is cancelled cannot leave the proposer with half of them.
+            for ((command, bytes), slot) in commands.into_iter().zip(weights).zip(slots) {
+                let _room = room.split(bytes).ok_or(SubmitError::Unknown)?;
+                let (reply, receiver) = oneshot::channel();
+                receivers.push(receiver);
+                let is_followed = receivers.len() < count;
+                slot.send(Queued { command: prepare(command), bytes, reply, _room, is_followed });
+            }
+        }
+        self.wake.notify_one();
+        let mut answers = Vec::with_capacity(count);
+        for receiver in receivers {
+            answers.push(receiver.await.unwrap_or(Err(SubmitError::Unknown)));
+        }
+        Ok(answers)
     }
 
     /// Submits `command` at once, or not at all; the future that is returned gives the reply.
@@ -141,12 +178,12 @@ impl Queue {
             let room = self.room.clone().try_acquire_many_owned(bytes as u32);
             let _room = room.map_err(|_| SubmitError::Overloaded)?;
             let (reply, receiver) = oneshot::channel();
-            self.sender.try_send(Queued { command: Prepared::Ready(command), bytes, reply, _room }).map_err(
-                |error| match error {
-                    mpsc::error::TrySendError::Full(_) => SubmitError::Overloaded,
-                    mpsc::error::TrySendError::Closed(_) => SubmitError::Closed,
-                },
-            )?;
+            let queued =
+                Queued { command: Prepared::Ready(command), bytes, reply, _room, is_followed: false };
+            self.sender.try_send(queued).map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => SubmitError::Overloaded,
+                mpsc::error::TrySendError::Closed(_) => SubmitError::Closed,
+            })?;
             receiver
         };
         if wakes {
@@ -204,6 +241,8 @@ struct EntryBatch {
     linger: Duration,
     /// Whether every command can wait for [`DELIVERY_TICK`].
     can_wait: bool,
+    /// That of the last command.
+    is_followed: bool,
 }
 
 impl EntryBatch {
@@ -215,17 +254,18 @@ impl EntryBatch {
             since: Instant::now(),
             linger: PUT_LINGER,
             can_wait: true,
+            is_followed: false,
         }
     }
 
     /// Adds a command, or returns it if it is not ready.
     fn offer(
         &mut self,
-        Queued { command, bytes, reply, _room }: Queued,
+        Queued { command, bytes, reply, _room, is_followed }: Queued,
     ) -> Option<Queued<JoinHandle<Operation>>> {
         match command {
-            Prepared::Ready(command) => self.push(Queued { command, bytes, reply, _room }),
-            Prepared::Running(command) => return Some(Queued { command, bytes, reply, _room }),
+            Prepared::Ready(command) => self.push(Queued { command, bytes, reply, _room, is_followed }),
+            Prepared::Running(command) => return Some(Queued { command, bytes, reply, _room, is_followed }),
         }
         None
     }
@@ -241,6 +281,7 @@ impl EntryBatch {
             _ => LINGER,
         });
         self.can_wait &= is_small_delivery(&queued.command);
+        self.is_followed = queued.is_followed;
         self.commands.push(queued.command);
         self.replies.push((queued.reply, queued._room));
     }
@@ -271,10 +312,8 @@ impl Proposer {
             let waiting = !batch.commands.is_empty();
             let awaits_tick = batch.can_wait && !stopping && Instant::now() < next_tick;
             let due = if awaits_tick { next_tick } else { batch.since + batch.linger };
-            let worthwhile = flights.is_empty() && !awaits_tick
-                || batch.bytes >= WORTHWHILE_BYTES
-                || batch.is_full()
-                || Instant::now() >= due;
+            let is_ripe = flights.is_empty() && !awaits_tick || batch.bytes >= WORTHWHILE_BYTES;
+            let worthwhile = is_ripe && !batch.is_followed || batch.is_full() || Instant::now() >= due;
             let mut held = false;
             if waiting && worthwhile && flights.len() < self.in_flight {
                 if let Ok(passing) = self.barrier.clone().try_read_owned() {
@@ -302,7 +341,10 @@ impl Proposer {
                 }
                 Some(()) = flights.next(), if !flights.is_empty() => {}
                 () = self.wake.notified(), if waiting && !batch.is_full() => {}
-                ready = prepared(&mut next), if next.is_some() => ready.into_iter().for_each(|it| batch.push(it)),
+                ready = prepared(&mut next), if next.is_some() => match ready {
+                    Ok(queued) => batch.push(queued),
+                    Err(is_followed) => refuse_followers(&mut self.receiver, is_followed).await,
+                },
                 queued = self.receiver.recv(), if open && takes_any && next.is_none() => match queued {
                     Some(queued) => next = batch.offer(queued),
                     None => open = false,
@@ -359,16 +401,24 @@ impl Proposer {
     }
 }
 
-/// Takes the command out of `next` once it is ready, or refuses it if its task has failed. Safe to cancel.
-async fn prepared(next: &mut Option<Queued<JoinHandle<Operation>>>) -> Option<Queued<Operation>> {
-    let ended = (&mut next.as_mut()?.command).await;
-    let Queued { reply, _room, .. } = next.take()?;
+/// Takes the command out of `next` once it is ready. If its task has failed, refuses it and returns its `is_followed`. Safe to cancel.
+async fn prepared(next: &mut Option<Queued<JoinHandle<Operation>>>) -> Result<Queued<Operation>, bool> {
+    let ended = (&mut next.as_mut().ok_or(false)?.command).await;
+    let Queued { reply, _room, is_followed, .. } = next.take().ok_or(false)?;
     match ended {
-        Ok(command) => Some(Queued { bytes: weight(&command), command, reply, _room }),
+        Ok(command) => Ok(Queued { bytes: weight(&command), command, reply, _room, is_followed }),
         Err(_) => {
             let _ = reply.send(Err(SubmitError::Closed));
-            None
+            Err(is_followed)
         }
+    }
+}
+
+/// Refuses the commands that were submitted together with one that has failed, because they may rely on it.
+async fn refuse_followers(receiver: &mut mpsc::Receiver<Queued>, mut is_followed: bool) {
+    while is_followed && let Some(queued) = receiver.recv().await {
+        is_followed = queued.is_followed;
+        let _ = queued.reply.send(Err(SubmitError::Closed));
     }
 }
 

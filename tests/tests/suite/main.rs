@@ -13,6 +13,7 @@ mod cluster;
 mod conformance;
 mod content;
 mod cookbook;
+mod costs;
 mod documents;
 mod extraction;
 mod hosts;

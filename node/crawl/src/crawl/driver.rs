@@ -1,6 +1,9 @@
 //! The crawl loop: the I/O shell of the [`HostScheduler`]. One task owns the scheduler and never blocks. Claims,
 //! renewals and requests run in other tasks and report through one bounded channel.
 
+mod bottleneck;
+mod claims;
+mod keys;
 mod permits;
 mod requests;
 
@@ -32,7 +35,8 @@ use crate::{
     schedule::scheduler::{HostId, HostScheduler},
     stages::{
         s2_send::request::RobotsFetched,
-        s7_commit::{CommittedBatch, Finished, record::Visited},
+        s6_compare::keys::DeferredClaim,
+        s7_commit::{CommittedBatch, Finished, finisher::Finisher, record::Visited},
     },
     status::{summary::End, watch::Watch},
 };
@@ -51,7 +55,9 @@ const HOSTS_DESCRIBED: usize = 64;
 enum Event {
     QueueRead { info: Option<QueueInfo>, fresh_index: Option<u64> },
     Waited(Box<permits::Waited>),
-    Claimed { answer: Result<Reply, SubmitError>, asked_at: u64 },
+    Claimed(Result<Reply, SubmitError>),
+    Deferred { host: HostId, url: url::Url, claim: Box<DeferredClaim> },
+    KeysClaimed,
     Renewed { answer: Result<Reply, SubmitError>, leases: Vec<LeaseRef>, asked_at: u64 },
     Sent { host: HostId },
     Robots { host: HostId, key: Bytes, fetched: RobotsFetched, sitemaps: Vec<NewMessage> },
@@ -67,6 +73,8 @@ struct TaskRef {
     /// What was requested for it, if anything.
     url: Option<url::Url>,
     is_probe: bool,
+    /// Whether it has given up its slot with an [`Event::Deferred`].
+    is_deferred: bool,
 }
 
 /// Drives one job until it ends or is stopped.
@@ -77,8 +85,7 @@ pub(super) struct Driver {
     pub frontier: Frontier,
     pub queue: QueueId,
     pub consumer: Consumer,
-    pub finisher: mpsc::Sender<Finished>,
-    pub settled: mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>,
+    pub finisher: Finisher,
     /// `None` if the job has no rules.
     pub reconciler: Option<Reconciler>,
     pub watch: Arc<Watch>,
@@ -90,8 +97,10 @@ struct Run {
     driver: Driver,
     events_in: mpsc::Sender<Event>,
     events: mpsc::Receiver<Event>,
-    /// Results that the finisher has no room for. Bounded, because no request starts while any wait.
-    backlog: VecDeque<Finished>,
+    keys: keys::KeyBatch,
+    meter: bottleneck::Meter,
+    /// When the last claim was sent.
+    claimed_at: u64,
     /// Results that are not committed yet.
     outstanding: usize,
     /// Their approximate size.
@@ -137,6 +146,7 @@ impl Driver {
             .reconciler
             .take()
             .map(|it| AbortOnDropHandle::new(tokio::spawn(it.run(idle.clone(), orders_in))));
+        let clock = self.clock;
         let run = Run {
             orders,
             ordered: None,
@@ -146,7 +156,9 @@ impl Driver {
             driver: self,
             events_in,
             events,
-            backlog: VecDeque::new(),
+            keys: keys::KeyBatch::default(),
+            meter: bottleneck::Meter::new(),
+            claimed_at: 0,
             outstanding: 0,
             outstanding_bytes: 0,
             sitemaps: HashMap::new(),
@@ -160,24 +172,23 @@ impl Driver {
             visits: visits.clone(),
             state: None,
         };
-        let (ended, mut settled) = run.run().await;
+        let (ended, finisher) = run.run().await;
         visits.cancel();
         if let Some(task) = reconciling {
             // It must let go of the frontier before that is closed.
             task.abort();
             let _ = task.await;
         }
-        // The commit stages keep the spool open until they have drained or failed.
-        while settled.recv().await.is_some() {}
+        finisher.close(clock.now_ms()).await;
         ended
     }
 }
 
 impl Run {
-    /// Runs to the end, then drops everything but the finisher's replies.
-    async fn run(mut self) -> (anyhow::Result<End>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
+    /// Runs to the end, then drops everything but the finisher.
+    async fn run(mut self) -> (anyhow::Result<End>, Finisher) {
         let ended = self.until_end().await;
-        (ended, self.driver.settled)
+        (ended, self.driver.finisher)
     }
 
     async fn until_end(&mut self) -> anyhow::Result<End> {
@@ -201,14 +212,20 @@ impl Run {
                         self.handle(event)?;
                     }
                 }
-                settled = self.driver.settled.recv() => match settled {
-                    Some(settled) => self.settle(settled?),
-                    None => bail!("the commit pipeline stopped"),
-                },
+                Some(event) = self.driver.finisher.next_event() => {
+                    let now = self.driver.clock.now_ms();
+                    if let Some(answer) = self.driver.finisher.handle(event?, now)? {
+                        // The completion came first, and its count of ready URLs includes those of the claim.
+                        while let Some(batch) = self.driver.finisher.poll(&mut self.driver.scheduler, now)? {
+                            self.settle(batch);
+                        }
+                        self.handle_claimed(answer, now)?;
+                    }
+                }
                 Some(order) = self.orders.recv(), if !stopping => match order? {
                     Order::Commit(result, committed) => {
                         self.ordered = Some((result.lease().clone(), committed));
-                        self.finish(*result)?;
+                        self.finish(*result);
                     }
                     Order::Claim => {
                         self.has_changed_queue = true;
@@ -231,19 +248,7 @@ impl Run {
     /// Does all work that needs no waiting.
     fn advance(&mut self) -> anyhow::Result<()> {
         let now = self.driver.clock.now_ms();
-        while let Some(result) = self.backlog.pop_front() {
-            if let Err(error) = self.driver.finisher.try_send(result) {
-                match error {
-                    mpsc::error::TrySendError::Full(result) => self.backlog.push_front(result),
-                    mpsc::error::TrySendError::Closed(_) => self.finisher_gone()?,
-                }
-                break;
-            }
-        }
         self.resume_waited(now)?;
-        while let Some(returned) = self.driver.scheduler.poll_return(now) {
-            self.finish(returned.into())?;
-        }
         while let Some((host, key)) = self.driver.scheduler.poll_ungrouped() {
             let preflight = self.driver.preflight.clone();
             let events = self.events_in.clone();
@@ -252,32 +257,23 @@ impl Run {
                 let _ = events.send(Event::Grouped { host, group }).await;
             });
         }
-        if self.may_start() && !self.driver.watch.control().is_paused() {
-            while let Some(start) = self.driver.scheduler.poll_start(now) {
-                self.start_when_permitted(start);
+        // Each step can make work for the others: a start may find its lease expiring, and a commit may free a host.
+        loop {
+            self.return_urls(now);
+            if self.may_start() && !self.driver.watch.control().is_paused() {
+                while let Some(start) = self.driver.scheduler.poll_start(now) {
+                    self.start_when_permitted(start);
+                }
             }
-            // Starting a request may have revealed that a lease is about to expire.
-            while let Some(returned) = self.driver.scheduler.poll_return(now) {
-                self.finish(returned.into())?;
+            if let Some(batch) = self.driver.finisher.poll(&mut self.driver.scheduler, now)? {
+                self.settle(batch);
+            } else if !self.return_urls(now) {
+                break;
             }
         }
-        if let Some(plan) = self.driver.scheduler.claim_plan(now) {
-            let command = Command::Claim {
-                queue: self.driver.queue,
-                consumer: self.driver.consumer,
-                keys: plan.keys,
-                per_key: plan.per_key,
-                more: plan.more,
-                ttl_ms: self.driver.scheduler.lease_ms(),
-            };
-            let frontier = self.driver.frontier.clone();
-            // The local replica may lack this run's last change.
-            let is_poll = !std::mem::take(&mut self.has_changed_queue);
-            let claim = async move {
-                if is_poll { frontier.poll_claim(command).await } else { frontier.submit(command).await }
-            };
-            self.ask(async move { Event::Claimed { answer: claim.await, asked_at: now } });
-        }
+        self.complete_and_claim(now);
+        self.claim_keys(now);
+        self.meter.set(self.bottleneck(now));
         if self.stopping_since.is_some_and(|since| now >= since + STOP_TIMEOUT_MS) {
             self.visits.cancel();
         }
@@ -294,19 +290,21 @@ impl Run {
 
     /// Back-pressure from the commit stages.
     fn may_start(&self) -> bool {
-        self.backlog.is_empty() && self.outstanding_bytes < MAX_UNCOMMITTED_BYTES
+        self.driver.finisher.has_room()
+            && self.keys.has_room()
+            && self.outstanding_bytes < MAX_UNCOMMITTED_BYTES
     }
 
-    fn finisher_gone(&mut self) -> anyhow::Result<()> {
-        // Prefer the finisher's own error.
-        while let Ok(settled) = self.driver.settled.try_recv() {
-            settled?;
+    /// Commits the URLs and leases that the scheduler gives back, and returns whether there were any.
+    fn return_urls(&mut self, now: u64) -> bool {
+        let before = self.outstanding;
+        while let Some(returned) = self.driver.scheduler.poll_return(now) {
+            self.finish(returned.into());
         }
-        bail!("the commit pipeline stopped")
+        self.outstanding > before
     }
 
-    fn ask(&mut self, request: impl Future<Output = Event> + Send + 'static) {
-        self.submitted += 1;
+    fn ask(&self, request: impl Future<Output = Event> + Send + 'static) {
         let events = self.events_in.clone();
         tokio::spawn(async move {
             // The send fails only if the loop has ended.
@@ -317,44 +315,9 @@ impl Run {
     fn handle(&mut self, event: Event) -> anyhow::Result<()> {
         let now = self.driver.clock.now_ms();
         match event {
-            Event::Claimed { answer, asked_at } => {
-                self.submitted -= 1;
-                if answer == Err(SubmitError::Unknown) {
-                    // The claim may have created leases. Commit what is in flight and attach again, which ends them.
-                    tracing::info!("the outcome of a claim is unknown; attaching again");
-                    self.driver.scheduler.handle_claimed(false, None, now);
-                    if self.stopping_since.is_none() {
-                        self.begin_stop();
-                    }
-                    return Ok(());
-                }
-                let claimed = match answer.context("cannot claim work")? {
-                    Reply::Claimed(claimed) => claimed,
-                    Reply::Refused(refusal) => bail!("cannot claim work: {refusal}"),
-                    other => bail!("cannot claim work: unexpected reply {other:?}"),
-                };
-                self.state = Some(claimed.state);
-                let got = !claimed.grants.is_empty();
-                self.has_changed_queue |= got;
-                if !got
-                    && self.outstanding == 0
-                    && self.driver.scheduler.is_empty()
-                    && std::mem::take(&mut self.has_committed)
-                {
-                    self.idle.notify_one();
-                }
-                for grant in claimed.grants {
-                    let lease = grant.lease.clone();
-                    if let Some(note) = &grant.note {
-                        self.driver.stages.requester.restore_cookies(note);
-                    }
-                    let unreadable = self.driver.scheduler.handle_grant(grant, asked_at, now);
-                    for id in unreadable {
-                        self.finish(Finished::unreadable(lease.clone(), id))?;
-                    }
-                }
-                self.driver.scheduler.handle_claimed(got, claimed.next_due_ms, now);
-            }
+            Event::Claimed(answer) => self.handle_claimed(answer, now)?,
+            Event::Deferred { host, url, claim } => self.defer(host, &url, *claim, now),
+            Event::KeysClaimed => self.keys.on_answered(),
             Event::Waited(waited) => self.waited.push_back(*waited),
             Event::QueueRead { info, fresh_index } => {
                 self.reading_queue = false;
@@ -393,20 +356,24 @@ impl Run {
             }
             Event::RobotsGivenUp { host } => self.driver.scheduler.handle_robots_given_up(host, now),
             Event::Visited { host, lease, work, visited } => {
-                let Driver { scheduler, watch, stages, .. } = &mut self.driver;
                 if let Some(feedback) = visited.feedback {
-                    scheduler.handle_feedback(host, feedback);
+                    self.driver.scheduler.handle_feedback(host, feedback);
                 }
-                if let Some((url, result)) = work.url.zip(visited.host)
-                    && let Some((transition, blocked)) =
-                        scheduler.handle_status(host, url.as_str(), result, work.is_probe, now)
-                {
-                    watch.on_breaker(&stages.reporter.job, transition, blocked, now);
+                if let Some((url, result)) = work.url.zip(visited.host).filter(|_| !work.is_deferred) {
+                    self.update_breaker(host, &url, result, work.is_probe, now);
                 }
+                let scheduler = &mut self.driver.scheduler;
                 if visited.yields_host {
                     scheduler.yield_host(host);
                 }
-                let after = scheduler.handle_result(host, visited.host, now);
+                scheduler.handle_links(host, &visited.outlinks, now);
+                let after = if work.is_deferred {
+                    self.keys.on_visited();
+                    scheduler.end_url(host, now)
+                } else {
+                    scheduler.handle_result(host, visited.host, now)
+                };
+                let is_fast = scheduler.is_fast(host);
                 if let Some(FetchResult::Response { status: status @ (429 | 503), .. }) = visited.host
                     && let Some(hold_ms) =
                         after.pace.as_ref().map(|pace| pace.hold_ms).filter(|ms| *ms > LONG_WAIT_MS)
@@ -415,10 +382,26 @@ impl Run {
                 }
                 let result = Finished::new(lease, work.id, work.attempt, visited.outcome, after);
                 let result = result.with_record(visited.record).with_extras(visited.extras);
-                self.finish(result.with_outlinks(visited.outlinks))?;
+                self.finish(result.with_outlinks(visited.outlinks).of_fast_host(is_fast));
             }
         }
         Ok(())
+    }
+
+    fn update_breaker(
+        &mut self,
+        host: HostId,
+        url: &url::Url,
+        result: FetchResult,
+        is_probe: bool,
+        now: u64,
+    ) {
+        let Driver { scheduler, watch, stages, .. } = &mut self.driver;
+        if let Some((transition, blocked)) =
+            scheduler.handle_status(host, url.as_str(), result, is_probe, now)
+        {
+            watch.on_breaker(&stages.reporter.job, transition, blocked, now);
+        }
     }
 
     fn warn_of_wait(&self, host: &[u8], cause: &str, wait_ms: u64, now: u64) {
@@ -428,25 +411,14 @@ impl Run {
         self.driver.watch.warn("waits", &self.driver.stages.reporter.job, now, text);
     }
 
-    fn finish(&mut self, mut result: Finished) -> anyhow::Result<()> {
+    fn finish(&mut self, mut result: Finished) {
         self.outstanding += 1;
         if let Some(sitemaps) = self.sitemaps.remove(&result.lease().key) {
             // Ahead of a plain link to the same URL, to which depth limits and robots.txt would apply.
             result.prepend_outlinks(sitemaps);
         }
         self.outstanding_bytes += result.bytes();
-        if !self.backlog.is_empty() {
-            self.backlog.push_back(result);
-            return Ok(());
-        }
-        match self.driver.finisher.try_send(result) {
-            Ok(()) => Ok(()),
-            Err(mpsc::error::TrySendError::Full(result)) => {
-                self.backlog.push_back(result);
-                Ok(())
-            }
-            Err(mpsc::error::TrySendError::Closed(_)) => self.finisher_gone(),
-        }
+        self.driver.finisher.push(result);
     }
 
     fn settle(&mut self, settled: CommittedBatch) {
@@ -478,6 +450,10 @@ impl Run {
             tracing::debug!(slots, before, lag_ms, "concurrency changed");
         }
         self.refresh_watch(now);
+        // In a cluster, one node's waits say little about the job.
+        if let Frontier::Embedded(_) = self.driver.frontier {
+            self.driver.watch.set_bottleneck(self.meter.review(&self.driver.stages.slot_times));
+        }
         if self.driver.watch.control().take_requeued() {
             self.has_changed_queue = true;
             self.driver.scheduler.want_claim(now);
@@ -488,6 +464,7 @@ impl Run {
         let leases = self.driver.scheduler.renew_plan(now);
         if !leases.is_empty() {
             self.renewing = true;
+            self.submitted += 1;
             let command = Command::Renew {
                 queue: self.driver.queue,
                 consumer: self.driver.consumer,
@@ -530,11 +507,14 @@ impl Run {
         if let Some(since) = self.stopping_since {
             at = at.min(since + STOP_TIMEOUT_MS).max(now + 1);
         }
+        for timer in self.driver.finisher.next_timeout().into_iter().chain(self.keys.next_timeout()) {
+            at = at.min(timer);
+        }
         Instant::from_std(self.driver.clock.instant(at))
     }
 
     fn end(&self) -> Option<End> {
-        let idle = self.outstanding == 0 && self.backlog.is_empty() && self.submitted == 0;
+        let idle = self.outstanding == 0 && self.keys.is_empty() && self.submitted == 0;
         if !idle {
             return None;
         }

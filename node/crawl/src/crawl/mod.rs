@@ -53,7 +53,11 @@ use crate::{
         s3_judge::{redirects::Redirects, retries::Retries},
         s5_extract::extractor::Extractor,
         s6_compare::{Comparer, keys::Keys},
-        s7_commit::{downloads::Downloads, finisher::Finisher, record::Recorder},
+        s7_commit::{
+            downloads::Downloads,
+            finisher::{Finisher, Targets},
+            record::Recorder,
+        },
     },
     status::{self, reporter::Reporter},
 };
@@ -340,6 +344,7 @@ async fn work_on(
             links: rules.clone(),
             advice: advice::Advice::new(reporter.clone(), config.job.fold_twins),
             reporter,
+            slot_times: Default::default(),
         });
         let preflight = Arc::new(Preflight {
             stages: stages.clone(),
@@ -363,7 +368,7 @@ async fn work_on(
         });
         let links = rules.clone();
         let sites_frontier = frontier.clone();
-        let finisher = Finisher {
+        let targets = Targets {
             frontier: frontier.clone(),
             queue,
             consumer,
@@ -372,10 +377,14 @@ async fn work_on(
             stop: stop.clone(),
         };
         let depth = RESULTS_PER_REQUEST * config.run.concurrency as usize;
-        let (finisher, settled) = finisher.start(spool, depth);
+        let finisher = Finisher::new(targets, spool, depth);
         let mut scheduler = HostScheduler::new(limits);
         scheduler.set_rejection_rules(config.run.breaker);
         scheduler.set_identity(identity);
+        // Leased URLs can take a crawl past a byte budget, and use up a page budget ahead of better ones.
+        if [run.max_bytes, run.max_bytes_per_host, run.max_pages, run.max_pages_per_host] == [None; 4] {
+            scheduler.enable_prefetch();
+        }
         if embedded {
             scheduler.set_run(consumer.epoch);
         }
@@ -402,7 +411,6 @@ async fn work_on(
             queue,
             consumer,
             finisher,
-            settled,
             reconciler,
             watch,
             clock,

@@ -1,6 +1,10 @@
 //! Runs the [stages](crate::stages) for one URL of a crawl.
 
-use std::{pin::pin, sync::Arc, time::SystemTime};
+use std::{
+    pin::pin,
+    sync::Arc,
+    time::{Instant, SystemTime},
+};
 
 use dolomedes_document::{
     sitemap::{after_notices, is_sitemap},
@@ -11,6 +15,7 @@ use dolomedes_netproto::fetch::{Cut, FetchFailure, Fetched};
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_sink::record::{Exchange, Extras, PageRecord, SkipReason, StoredFile, UrlOutcome};
 use http::StatusCode;
+use tokio::sync::oneshot;
 use url::Position;
 
 use super::{advice::Advice, large_bodies::LargeBodies};
@@ -21,6 +26,7 @@ use crate::{
     },
     middleware::{Call, Reply},
     model::{
+        bottleneck::{Bottleneck, SlotTimes},
         cause::Cause,
         challenge,
         error_code::{ErrorCode, NotRequested},
@@ -48,7 +54,7 @@ use crate::{
         s6_compare::{
             Comparer, ends,
             inventory::Found,
-            keys::Keys,
+            keys::{Deferral, DeferredClaim, Keys, MAX_DEFERRED_BODY},
             reading::{self, Reading},
         },
         s7_commit::{
@@ -77,6 +83,7 @@ pub(crate) struct Stages {
     pub links: Arc<LinkRules>,
     pub advice: Advice,
     pub reporter: Reporter,
+    pub slot_times: SlotTimes,
 }
 
 /// What the stages before the comparison have found.
@@ -116,12 +123,13 @@ struct Page {
 }
 
 impl Stages {
-    /// Visits the URL of `work`; `sent` is called when the request goes out.
+    /// Visits the URL of `work`; `sent` is called when the request goes out. `defer` may get the claim of its item keys.
     pub(crate) async fn visit(
         &self,
         work: &LeasedTask,
         revisit: Revisit,
         sent: &(dyn Fn() + Send + Sync),
+        defer: Option<oneshot::Sender<Box<DeferredClaim>>>,
     ) -> Visited {
         let mut plan =
             self.planner.plan(work, revisit, self.extractor.current().as_deref(), self.reporter.now_ms());
@@ -138,7 +146,9 @@ impl Stages {
             let streaming = self.large_bodies.as_ref().and_then(|it| it.streaming(&plan, &self.extractor));
             let call =
                 || Call { streaming: streaming.clone(), ..s2_send::call(&self.requester, &plan, max_body) };
+            let started = Instant::now();
             let mut reply = ranges::send_whole(&self.requester, call, sent).await;
+            self.slot_times.add(Bottleneck::Site, started.elapsed());
             draft.streamed = reply.streamed.take();
             s2_send::note_reply(&reply, &plan, &mut draft, &self.reporter);
             if let Ok(response) = &reply.result {
@@ -150,7 +160,21 @@ impl Stages {
                 Some(_) => FetchResult::Abandoned,
                 None => s2_send::host_result(&reply.result, SystemTime::now()),
             };
-            let visited = match self.judge(&plan, reply, max_body.is_some(), &mut draft).await {
+            let is_small =
+                reply.result.as_ref().is_ok_and(|response| response.body.len() <= MAX_DEFERRED_BODY);
+            if let Some(sender) =
+                defer.filter(|_| is_small && feedback.extra_delay_ms == 0 && self.renderer.is_none())
+            {
+                draft.deferral =
+                    Some(Deferral { sender, result: host, feedback: feedback.clone(), has_links: false });
+            }
+            let could_defer = draft.deferral.is_some();
+            let judged = self.judge(&plan, reply, max_body.is_some(), &mut draft).await;
+            if could_defer && draft.deferral.is_none() {
+                // The scheduler has these cookies, or newer ones from the requests that it has started since.
+                feedback.cookies.clear();
+            }
+            let visited = match judged {
                 Ok(finding) => self.commit(&mut plan, finding, draft).await,
                 Err(again) => again.into(),
             };
@@ -356,7 +380,10 @@ impl Stages {
                 rules: rules.as_ref(),
                 accepts_partial: self.retries.policy(plan).accepts_partial,
             };
-            rendered = match Box::pin(render.run(&mut response, draft)).await {
+            let started = Instant::now();
+            let result = Box::pin(render.run(&mut response, draft)).await;
+            self.slot_times.add(Bottleneck::Browser, started.elapsed());
+            rendered = match result {
                 Ok(rendered) => rendered,
                 Err(rendered::Failure { code, throttle }) => {
                     return self
@@ -401,7 +428,9 @@ impl Stages {
             with.is_partial =
                 rendered.is_some_and(|it| it.is_partial) || matches!(page.verdict, Verdict::Fail(_));
             let rules = page.rules.clone().filter(|_| !is_stub);
+            let started = Instant::now();
             output = self.extractor.extract(rules, plan, response, &draft.page.fetched_at, with).await;
+            self.slot_times.add(Bottleneck::Extraction, started.elapsed());
         }
         if let Some(failure) = output.call_failure.take() {
             return self.unanswered(plan, failure, page, draft);
@@ -438,18 +467,27 @@ impl Stages {
         let mut held = Vec::new();
         if !plan.is_links_only() {
             if let Some(rules) = rules.filter(|_| !output.held.is_empty()) {
+                if let Some(deferral) = &mut draft.deferral {
+                    deferral.has_links = !links.messages.is_empty() || links.leads_to.is_some();
+                }
+                let keeps_slot = draft.deferral.is_none();
+                let started = Instant::now();
                 held = Box::pin(self.keys.claim(
                     plan,
                     rules,
                     self.comparer.marks_changes(plan),
                     is_listing,
                     &mut output,
+                    &mut draft.deferral,
                 ))
                 .await?;
+                if keeps_slot {
+                    self.slot_times.add(Bottleneck::Disk, started.elapsed());
+                }
             }
             output.discount_duplicates();
             draft.optional.duplicate_items = Some(output.duplicates.len()).filter(|count| *count > 0);
-            self.extractor.count(&output);
+            self.extractor.count(plan, &output);
         }
         let mut body = reading::body(plan, rules, &draft.page, response, &output, listing);
         if page.has_content

@@ -1,5 +1,6 @@
 //! The types that the scheduler, the stages and the wiring share. Cores.
 
+pub(crate) mod bottleneck;
 pub(crate) mod cause;
 pub(crate) mod challenge;
 pub(crate) mod contents;

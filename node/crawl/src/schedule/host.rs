@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dolomedes_raft::command::{LeaseRef, MessageId, PolitenessUpdate};
 
 use super::{
+    demand::Demand,
     host_state::{HostState, Session},
     scheduler::SchedulerLimits,
     weight::HealthSignal,
@@ -51,6 +52,11 @@ pub(crate) struct Host {
     pub(crate) revisits: BTreeMap<MessageId, Revisit>,
     pub(crate) in_flight: u32,
     pub(crate) ready_left: u64,
+    /// Links to this host in its own results that wait for their commit. The lease is kept for them.
+    pub(crate) unsent_links: u64,
+    /// Those that were sent since the last refill. Some may turn out to be duplicates.
+    pub(crate) sent_links: u64,
+    pub(crate) demand: Demand,
     pub(crate) state_changed: bool,
     /// A refill is in flight. The lease must be kept until its reply.
     pub(crate) more_asked: bool,
@@ -99,15 +105,26 @@ impl Host {
     pub(crate) fn target(&self, limits: &SchedulerLimits, now: u64) -> u64 {
         match self.given_up(limits, now) {
             Some(_) => MAX_HOST_QUEUE,
-            None => target_queue(self.pace.delay_ms(), limits.pace.per_host),
+            None => target_queue(self.pace.delay_ms(), limits.pace.per_host, self.demand.depth()),
         }
     }
 
     /// Whether more of its messages should be claimed.
     pub(crate) fn wants_more(&self, limits: &SchedulerLimits, now: u64) -> bool {
+        // Its own links may have a higher priority than what is ready, so the refill goes with some of them.
+        let awaits_links = self.unsent_links > 0 && self.sent_links == 0;
+        !awaits_links && self.available() > 0 && self.is_low(limits, now)
+    }
+
+    /// How many of its messages a refill may get.
+    pub(crate) fn available(&self) -> u64 {
+        self.ready_left.saturating_add(self.sent_links)
+    }
+
+    /// Whether it is running out of URLs that it could request.
+    pub(crate) fn is_low(&self, limits: &SchedulerLimits, now: u64) -> bool {
         let usable = || self.pace.blocked_until(now).is_none_or(|until| until <= now + MAX_LOCAL_HOLD_MS);
-        self.ready_left > 0
-            && !self.leaving
+        !self.leaving
             && (self.queue.len() as u64) < self.target(limits, now).div_ceil(2)
             && (self.given_up(limits, now).is_some() || usable())
     }
@@ -214,9 +231,9 @@ impl Host {
     }
 }
 
-/// Target length of a host's local queue: two URLs per slot, but no more than about five seconds of work.
-pub(crate) fn target_queue(delay_ms: u64, per_host: u32) -> u64 {
+/// Target length of a host's local queue: two URLs per slot or its `demand`, but no more than about five seconds of work.
+pub(crate) fn target_queue(delay_ms: u64, per_host: u32, demand: u64) -> u64 {
     let rounds = 2 * u64::from(per_host);
     let paced = 5_000u64.checked_div(delay_ms).unwrap_or(MAX_HOST_QUEUE);
-    rounds.max(4).min(paced.max(2)).min(MAX_HOST_QUEUE)
+    rounds.max(4).max(demand).min(paced.max(2)).min(MAX_HOST_QUEUE)
 }

@@ -2,6 +2,7 @@
 
 mod claim_size;
 pub(crate) mod concurrency;
+mod demand;
 pub(crate) mod host;
 pub(crate) mod host_state;
 pub(crate) mod scheduler;

@@ -9,7 +9,10 @@ mod feedback;
 mod groups;
 mod leases;
 mod permits;
+mod prefetch;
+mod results;
 mod steps;
+mod waits;
 
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
@@ -22,6 +25,7 @@ use dolomedes_raft::command::LeaseRef;
 
 pub(crate) use self::feedback::Feedback;
 use self::groups::{GroupEvent, Groups};
+use self::prefetch::Prefetch;
 pub use self::steps::{ClaimPlan, HostId, LeaseUpdate, Returned, Start};
 use super::{
     claim_size::ClaimSize,
@@ -33,10 +37,11 @@ use super::{
 };
 use crate::{
     model::{
+        bottleneck::Bottleneck,
         error_code::NotRequested,
         task::{LeasedTask, TaskKind},
     },
-    politeness::{BreakerState, FetchResult, HostThrottle, PolitenessRules, RejectionRules},
+    politeness::{BreakerState, FetchResult, PolitenessRules, RejectionRules},
     robots::RobotsVerdict,
 };
 
@@ -121,6 +126,9 @@ pub struct HostScheduler {
     /// Queued links outside this scope are not requested.
     exclusions: Option<Scope>,
     identity: Option<Identity>,
+    prefetch: Option<Prefetch>,
+    /// Until when the host that was released last has to wait, and why.
+    released_wait: Option<(u64, Bottleneck)>,
 }
 
 impl HostScheduler {
@@ -156,6 +164,8 @@ impl HostScheduler {
             rejection_rules: RejectionRules::default(),
             exclusions: None,
             identity: None,
+            prefetch: None,
+            released_wait: None,
             limits,
         }
     }
@@ -232,6 +242,8 @@ impl HostScheduler {
 
     fn forget(&mut self, id: HostId, now: u64) {
         if let Some(host) = self.hosts.remove(&id) {
+            let cause = waits::wait_of(&host, self.limits.pace.delay_ms, now);
+            self.released_wait = Some((now.saturating_add(host.pace.asked_to_wait(now)), cause));
             self.update_group(id, GroupEvent::Left(host.pace.in_flight()), now);
             if let Some((at, turn)) = host.due {
                 self.due.remove(&(at, turn, id));
@@ -336,6 +348,9 @@ impl HostScheduler {
             let Some(work) = host.queue.pop_front() else { continue };
             host.in_flight += 1;
             self.in_flight += 1;
+            if let Some(prefetch) = &self.prefetch {
+                host.demand.on_start(now, prefetch.window_ms());
+            }
             let lease = host.lease.clone();
             let forbidden = || {
                 let verdict = verdict.as_ref().filter(|_| obeys_robots(work.task.kind))?;
@@ -483,44 +498,6 @@ impl HostScheduler {
         if let Some(share) = &mut self.share {
             self.change = share.rise(now).or(self.change);
         }
-    }
-
-    /// Records the end of a request, or with `None` of a URL that needed no request.
-    pub fn handle_result(&mut self, id: HostId, result: Option<FetchResult>, now: u64) -> LeaseUpdate {
-        self.in_flight = self.in_flight.saturating_sub(1);
-        let within_share = self.share.as_ref().is_none_or(|share| self.hosts.len() <= share.hosts());
-        // If the lease was lost, the frontier rejects the completion anyway.
-        let lost = LeaseUpdate { pace: None, release: false };
-        let Some(host) = self.hosts.get_mut(&id) else { return lost };
-        host.in_flight = host.in_flight.saturating_sub(1);
-        if let Some(result) = result.map(|result| host.session.breaker.for_host(result)) {
-            let penalty = |pace: &HostThrottle| (pace.failures(), pace.blocked_until(now));
-            let before = penalty(&host.pace);
-            let signal = host.signal(result, self.limits.worker, now);
-            host.pace.on_result(now, result);
-            host.state_changed |= penalty(&host.pace) != before;
-            self.update_group(id, GroupEvent::Ended, now);
-            self.take_signal(id, signal, now);
-        }
-        let Some(host) = self.hosts.get_mut(&id) else { return lost };
-        // The remaining URLs of a host that was given up all fail now, instead of a few at each probe.
-        let settling = host.ready_left > 0 && !host.leaving && host.given_up(&self.limits, now).is_some();
-        // Keep a host that only needs a refill, or it would bounce between nodes.
-        let ran_dry = within_share
-            && host.wants_more(&self.limits, now)
-            && host.pace.next_at(now).is_some_and(|at| at <= now + REFILL_GRACE_MS);
-        let release = host.is_done() && (self.stopping || !settling && !ran_dry);
-        let pace = host.outgoing_pace(&self.limits, now, release);
-        if release {
-            self.forget(id, now);
-            self.want_claim(now);
-        } else {
-            if host.wants_more(&self.limits, now) {
-                self.want_claim(now);
-            }
-            self.reschedule(id, now);
-        }
-        LeaseUpdate { pace: Some(pace), release }
     }
 
     /// Sets the job's number of hosts with work, and of nodes that crawl them.

@@ -33,6 +33,8 @@ pub(crate) struct Draft {
     pub is_past_end: bool,
     /// Present if the response holds only the start of its body.
     pub streamed: Option<Box<StreamedBody>>,
+    /// Present while the visit may give up its request slot early.
+    pub deferral: Option<s6_compare::keys::Deferral>,
 }
 
 impl Draft {

@@ -14,7 +14,7 @@ use dolomedes_sink::sink::{Progress, SinkStatus};
 use tokio::sync::Notify;
 
 use super::{activity::Activity, control::Control, log::JobLog, stats::Stats};
-use crate::schedule::host_state::BlockedHost;
+use crate::{model::bottleneck::Bottleneck, schedule::host_state::BlockedHost};
 
 /// Distinct warnings per topic and run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
@@ -28,6 +28,7 @@ pub struct Watch {
     pub stats: Stats,
     counters: Mutex<Counters>,
     hosts: Mutex<Vec<String>>,
+    bottleneck: Mutex<Option<Bottleneck>>,
     pub(crate) blocked: Mutex<BTreeMap<String, BlockedHost>>,
     resumed: OnceLock<Counters>,
     resumed_set: Notify,
@@ -231,6 +232,16 @@ impl Watch {
             self.activity.counters(&counters);
         }
         *self.counters.lock().unwrap_or_else(PoisonError::into_inner) = counters;
+    }
+
+    /// What has limited the rate in the last seconds, such as `the disk`.
+    #[doc(hidden)]
+    pub fn bottleneck(&self) -> Option<String> {
+        self.bottleneck.lock().unwrap_or_else(PoisonError::into_inner).map(|cause| cause.to_string())
+    }
+
+    pub(crate) fn set_bottleneck(&self, cause: Option<Bottleneck>) {
+        *self.bottleneck.lock().unwrap_or_else(PoisonError::into_inner) = cause;
     }
 
     pub(crate) fn set_hosts(&self, hosts: Vec<String>) {

@@ -1,4 +1,4 @@
-//! Autoscaling of workers; see docs/autoscaling.md.
+//! Autoscaling of workers; see docs/scaling.md.
 
 mod eviction;
 mod model;

@@ -104,6 +104,8 @@ const VISIT_FORMAT: u8 = 3;
 const GONE_FORMAT: u8 = 4;
 /// The same with a page whose body is an attachment.
 const LARGE_FORMAT: u8 = 5;
+/// The same with links.
+const LINKS_FORMAT: u8 = 6;
 
 #[derive(prost::Message)]
 struct Extended {
@@ -129,6 +131,8 @@ struct Extended {
     gone: Bytes,
     #[prost(message, optional, tag = "10")]
     large_body: Option<LargeBody>,
+    #[prost(bytes = "bytes", tag = "11")]
+    links: Bytes,
 }
 
 /// What a spool record holds besides its [`Envelope`], so that all of it is committed together.
@@ -150,6 +154,8 @@ pub struct Extras {
     pub gone: Bytes,
     /// Present if the bytes of the exchange's body and of `file` are in an attachment.
     pub large_body: Option<LargeBody>,
+    /// An encoded log entry that puts the page's links, unless they were put before the record was spooled.
+    pub links: Bytes,
     /// That attachment, until the record is in the spool.
     pub new_attachment: Option<Arc<NewAttachment>>,
 }
@@ -248,10 +254,11 @@ impl Envelope {
     #[doc(hidden)]
     pub fn encode_with(
         &self,
-        Extras { items, visit, capture, skipped, file, rendering, gone, large_body, .. }: Extras,
+        Extras { items, visit, capture, skipped, file, rendering, gone, large_body, links, .. }: Extras,
     ) -> Vec<u8> {
         let format = match (&visit, &capture, skipped.is_empty() && file.is_none() && rendering.bytes() == 0)
         {
+            _ if !links.is_empty() => LINKS_FORMAT,
             _ if large_body.is_some() => LARGE_FORMAT,
             _ if self.line.is_empty() && items.len() + gone.len() > 0 => GONE_FORMAT,
             (None, None, true) if items.is_empty() => return self.encode(),
@@ -275,6 +282,7 @@ impl Envelope {
             dom,
             gone,
             large_body,
+            links,
         };
         let mut bytes = Vec::with_capacity(1 + record.encoded_len());
         bytes.push(format);
@@ -288,7 +296,7 @@ impl Envelope {
         use dolomedes_storage::Error;
         const PLACE: &str = "a spool record";
         match bytes.first() {
-            Some(&(ITEMS_FORMAT | VISIT_FORMAT | GONE_FORMAT | LARGE_FORMAT)) => {
+            Some(&(ITEMS_FORMAT..=LINKS_FORMAT)) => {
                 let Extended {
                     envelope,
                     items,
@@ -300,6 +308,7 @@ impl Envelope {
                     dom,
                     gone,
                     large_body,
+                    links,
                 } = Extended::decode(bytes.slice(1..))
                     .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
                 let decode = |bytes: &Bytes| {
@@ -318,14 +327,15 @@ impl Envelope {
                         rendering,
                         gone,
                         large_body,
+                        links,
                         new_attachment: None,
                     },
                 ))
             }
-            Some(&found) if found > LARGE_FORMAT => Err(Error::UnknownFormat {
+            Some(&found) if found > LINKS_FORMAT => Err(Error::UnknownFormat {
                 place: PLACE.into(),
                 found: found.into(),
-                known: LARGE_FORMAT.into(),
+                known: LINKS_FORMAT.into(),
             }),
             _ => Ok((Self::decode_current(bytes)?, Extras::default())),
         }
@@ -534,6 +544,6 @@ mod tests {
     #[test]
     fn a_newer_format_is_named() {
         let error = Envelope::decode(&Bytes::from_static(&[9, 1])).unwrap_err();
-        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 5, .. }));
+        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 6, .. }));
     }
 }

@@ -20,8 +20,8 @@ pub fn sample(samples: &mut Samples) {
             samples.gauge(name, help, &[], value as f64);
         }
     }
-    if let Some(ticks) = cpu_ticks() {
-        samples.total("process_cpu_seconds", "User and system CPU time", &[], ticks / TICKS_PER_SECOND);
+    if let Some(seconds) = cpu_seconds() {
+        samples.total("process_cpu_seconds", "User and system CPU time", &[], seconds);
     }
 }
 
@@ -37,6 +37,11 @@ fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let kib: u64 = status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()?;
     kib.checked_mul(1024)
+}
+
+/// The user and system CPU time of all threads.
+pub fn cpu_seconds() -> Option<f64> {
+    Some(cpu_ticks()? / TICKS_PER_SECOND)
 }
 
 fn cpu_ticks() -> Option<f64> {

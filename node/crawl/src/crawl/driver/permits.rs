@@ -65,7 +65,13 @@ impl Run {
                 continue;
             };
             self.driver.scheduler.take_revisit(host, work.id);
-            let work = TaskRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
+            let work = TaskRef {
+                id: work.id,
+                attempt: work.attempt,
+                url: None,
+                is_probe: false,
+                is_deferred: false,
+            };
             self.handle(Event::Visited { host, lease, work, visited: Box::new(Visited::given_back()) })?;
         }
         Ok(())

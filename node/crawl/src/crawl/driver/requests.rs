@@ -1,11 +1,14 @@
 //! Spawns a task for each request that the scheduler starts.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::{Event, Run, TaskRef};
 use crate::{
@@ -76,7 +79,13 @@ impl Run {
             }
             Start::Settle { host, lease, work, reason } => {
                 let revisit = self.driver.scheduler.take_revisit(host, work.id);
-                let left = TaskRef { id: work.id, attempt: work.attempt, url: None, is_probe: false };
+                let left = TaskRef {
+                    id: work.id,
+                    attempt: work.attempt,
+                    url: None,
+                    is_probe: false,
+                    is_deferred: false,
+                };
                 // The scheduler gives no other reasons. The fallback leaves the URL to `--retry-failed`.
                 let reason = NotRequested::parse(reason).unwrap_or(NotRequested::HostUnreachable);
                 tokio::spawn(async move {
@@ -90,32 +99,49 @@ impl Run {
             Start::Fetch { host, lease, work, paced } => {
                 let revisit = self.driver.scheduler.take_revisit(host, work.id);
                 let probe = self.driver.scheduler.probe_url(host, &work.url);
+                let may_defer = !paced && self.driver.scheduler.frees_slots_early();
                 tokio::spawn(async move {
                     let sent = paced.then(|| Sent::new(host, &events));
+                    // It may end while the visit still borrows it.
+                    let permit = Mutex::new(permit);
+                    let permit = || permit.lock().unwrap_or_else(PoisonError::into_inner);
                     let notify = || {
-                        if let Some(permit) = &permit {
+                        if let Some(permit) = &*permit() {
                             permit.on_sent();
                         }
                         if let Some(sent) = &sent {
                             sent.notify();
                         }
                     };
+                    let (defer, mut deferred) = oneshot::channel();
                     // Boxed, because spawning and ending a task copy its whole future several times.
-                    let visit: BoxFuture<'_, Visited> = match &probe {
+                    let mut visit: BoxFuture<'_, Visited> = match &probe {
                         Some(url) => Box::pin(preflight.probe_page(url, &notify)),
-                        None => Box::pin(stages.visit(&work, revisit, &notify)),
+                        None => Box::pin(stages.visit(&work, revisit, &notify, may_defer.then_some(defer))),
                     };
-                    let visited = tokio::select! {
-                        visited = visit => visited,
-                        () = visits.cancelled() => Visited::given_back(),
+                    let mut is_deferred = false;
+                    let visited = loop {
+                        let claim = tokio::select! {
+                            biased;
+                            visited = &mut visit => break visited,
+                            () = visits.cancelled() => break Visited::given_back(),
+                            Ok(claim) = &mut deferred, if !is_deferred => claim,
+                        };
+                        is_deferred = true;
+                        if let Some(permit) = permit().take() {
+                            permit.finish(claim.result);
+                        }
+                        let _ = events.send(Event::Deferred { host, url: work.url.clone(), claim }).await;
                     };
-                    if let Some((permit, result)) = permit.zip(visited.host) {
+                    drop(visit);
+                    if let Some((permit, result)) = permit().take().zip(visited.host) {
                         permit.finish(result);
                     }
                     let left = TaskRef {
                         id: work.id,
                         attempt: work.attempt,
                         is_probe: probe.is_some(),
+                        is_deferred,
                         url: probe.or(Some(work.url)),
                     };
                     if let Some(sent) = sent {

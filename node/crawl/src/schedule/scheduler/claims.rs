@@ -45,13 +45,18 @@ impl HostScheduler {
         self.claiming = true;
         self.asked_keys = keys > 0;
         self.asked_more.extend(more.iter().map(|more| more.lease.clone()));
-        let per_key = target_queue(self.limits.pace.delay_ms, self.limits.pace.per_host);
+        let per_key = target_queue(self.limits.pace.delay_ms, self.limits.pace.per_host, 0);
         Some(ClaimPlan { keys: keys as u32, per_key: per_key as u32, more })
     }
 
     pub(super) fn next_claim_at(&self) -> Option<u64> {
-        let at = self.claim_at.filter(|_| !self.claiming)?;
-        Some(if self.batches_claims() { at.max(self.last_claim_at + CLAIM_INTERVAL_MS) } else { at })
+        Some(self.claim_at?.max(self.may_claim_at()?))
+    }
+
+    /// The earliest time for another claim; `None` while one runs.
+    pub(super) fn may_claim_at(&self) -> Option<u64> {
+        let at = if self.batches_claims() { self.last_claim_at + CLAIM_INTERVAL_MS } else { 0 };
+        (!self.claiming).then_some(at)
     }
 
     fn batches_claims(&self) -> bool {
@@ -77,8 +82,9 @@ impl HostScheduler {
             host.more_asked = true;
             refills.push(LeaseRefill {
                 lease: host.lease.clone(),
-                messages: u32::try_from(want.min(host.ready_left)).unwrap_or(u32::MAX),
+                messages: u32::try_from(want.min(host.available())).unwrap_or(u32::MAX),
             });
+            host.sent_links = 0;
         }
         refills.sort_unstable_by(|a, b| a.lease.key.cmp(&b.lease.key));
         refills
@@ -118,6 +124,9 @@ impl HostScheduler {
     pub fn handle_claimed(&mut self, got: bool, next_due_ms: Option<u64>, now: u64) {
         self.claiming = false;
         self.claim_size.on_claimed();
+        if got && let Some(prefetch) = &mut self.prefetch {
+            prefetch.on_claim(now.saturating_sub(self.last_claim_at));
+        }
         for lease in std::mem::take(&mut self.asked_more) {
             let Some(&id) = self.by_key.get(&lease.key) else { continue };
             let Some(host) = self.hosts.get_mut(&id).filter(|host| host.lease.fence == lease.fence) else {
@@ -127,15 +136,15 @@ impl HostScheduler {
             if std::mem::take(&mut host.more_asked) {
                 host.ready_left = 0;
             }
-            if host.is_done() {
-                self.leaving.push(id);
-            }
+            self.refill_or_release(id, now);
         }
         if let Some(share) = &mut self.share {
             share.on_claimed(self.brought);
         }
+        let is_drained =
+            self.asked_keys && self.refills.is_empty() && next_due_ms.is_some_and(|after| after > 0);
         // If hosts were left to other nodes, let those claim first.
-        if got && !std::mem::take(&mut self.passed_on) {
+        if got && !std::mem::take(&mut self.passed_on) && !is_drained {
             // Claims beyond the share are delayed.
             let above = self.share.as_ref().filter(|share| self.hosts.len() >= share.hosts());
             self.want_claim(above.map_or(now, |share| share.beyond_at().max(now)));
@@ -145,7 +154,7 @@ impl HostScheduler {
         }
     }
 
-    /// How long to wait after a claim that got nothing.
+    /// How long to wait after a claim that left nothing.
     fn poll_delay(&self, next_due_ms: Option<u64>) -> Option<u64> {
         let due = next_due_ms.filter(|_| self.asked_keys).map(|after| after.max(1));
         // The frontier does not announce other nodes' puts and releases.

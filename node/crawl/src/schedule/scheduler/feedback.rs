@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The state that a request passes on to the host's next request.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Feedback {
     /// The host's cookies, exported.
     pub cookies: Bytes,

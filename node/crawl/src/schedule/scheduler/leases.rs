@@ -18,6 +18,7 @@ use crate::{
     politeness::HostThrottle,
     robots::{RobotsVerdict, VerdictKind},
     schedule::{
+        demand::Demand,
         host::{Host, Robots},
         host_state::HostState,
         share::Share,
@@ -145,6 +146,9 @@ impl HostScheduler {
             revisits: BTreeMap::new(),
             in_flight: 0,
             ready_left: grant.ready_left,
+            unsent_links: 0,
+            sent_links: 0,
+            demand: Demand::default(),
             state_changed: false,
             more_asked: false,
             answered,
@@ -214,10 +218,15 @@ impl HostScheduler {
             return;
         }
         host.ready_left = ready_left;
-        if host.wants_more(&self.limits, now) {
+        self.refill_or_release(id, now);
+    }
+
+    pub(super) fn refill_or_release(&mut self, id: HostId, now: u64) {
+        let Some(host) = self.hosts.get(&id) else { return };
+        if host.wants_more(&self.limits, now) && !self.stopping {
             self.refills.insert(id);
             self.want_claim(now);
-        } else if host.is_done() {
+        } else if host.is_done() && host.unsent_links == 0 {
             // The host was kept for a refill, but the frontier has no more URLs for it.
             self.leaving.push(id);
         }

@@ -10,14 +10,48 @@ use dolomedes_raft::command::{
     rounds,
 };
 use prost::Message as _;
+use tokio::sync::oneshot;
 
 use crate::{
-    frontier::Frontier,
+    frontier::{Answer, Frontier},
+    politeness::FetchResult,
+    schedule::scheduler::Feedback,
     stages::{Again, Draft, s1_plan::Plan},
 };
 
 /// The approximate size of one command.
 const COMMAND_BYTES: usize = 1 << 20;
+
+/// Only a page with a smaller body and a smaller command gives up its slot, because slots bound the memory in use.
+pub(crate) const MAX_DEFERRED_BODY: usize = 256 << 10;
+const MAX_DEFERRED_COMMAND: usize = 64 << 10;
+
+/// A claim that the crawl loop sends with those of other pages.
+pub(crate) struct DeferredClaim {
+    pub command: Command,
+    pub answer: oneshot::Sender<Answer>,
+    /// What the host's next request must know of this one.
+    pub result: FetchResult,
+    pub feedback: Feedback,
+    pub has_links: bool,
+}
+
+/// Lets a visit make one [`DeferredClaim`].
+pub(crate) struct Deferral {
+    pub sender: oneshot::Sender<Box<DeferredClaim>>,
+    pub result: FetchResult,
+    pub feedback: Feedback,
+    pub has_links: bool,
+}
+
+impl Deferral {
+    async fn submit(self, command: Command) -> Option<Answer> {
+        let Self { sender, result, feedback, has_links } = self;
+        let (answer, answered) = oneshot::channel();
+        sender.send(Box::new(DeferredClaim { command, answer, result, feedback, has_links })).ok()?;
+        answered.await.ok()
+    }
+}
 
 pub(crate) struct Keys {
     /// The job's own queue.
@@ -53,12 +87,21 @@ impl Keys {
     }
 
     /// One verdict for each claim. Fails if the frontier is closed or the job gone, which ends the run anyway.
-    async fn verdicts(&self, plan: &Plan<'_>, claims: &[ItemClaim]) -> Result<Vec<KeyVerdict>, Again> {
+    async fn verdicts(
+        &self,
+        plan: &Plan<'_>,
+        claims: &[ItemClaim],
+        deferral: &mut Option<Deferral>,
+    ) -> Result<Vec<KeyVerdict>, Again> {
         let largest = claims.iter().map(ItemClaim::encoded_len).max().unwrap_or(1);
         let mut verdicts = Vec::new();
         for claims in claims.chunks((COMMAND_BYTES / largest).clamp(1, MAX_CLAIMS)) {
             let command = self.command(plan, claims).ok_or_else(|| Again::now("given_back"))?;
-            match self.head.0.submit(command).await.ok().as_ref().and_then(KeyVerdicts::of) {
+            let answer = match deferral.take_if(|_| largest * claims.len() <= MAX_DEFERRED_COMMAND) {
+                Some(deferral) => deferral.submit(command).await,
+                None => Some(self.head.0.submit(command).await),
+            };
+            match answer.and_then(Result::ok).as_ref().and_then(KeyVerdicts::of) {
                 Some(reply) if reply.verdicts.len() == claims.len() => verdicts.extend(reply.verdicts),
                 _ => return Err(Again::now("given_back")),
             }
@@ -74,6 +117,7 @@ impl Keys {
         marks: bool,
         is_listing: bool,
         output: &mut Output,
+        deferral: &mut Option<Deferral>,
     ) -> Result<Vec<Held>, Again> {
         let mut items = Vec::new();
         let mut claims = Vec::new();
@@ -92,7 +136,7 @@ impl Keys {
             }
             items.push(item);
         }
-        let mut verdicts = self.verdicts(plan, &claims).await?.into_iter();
+        let mut verdicts = self.verdicts(plan, &claims, deferral).await?.into_iter();
         // An attempt of an earlier round may have claimed the key without leaving a record.
         let is_unsure =
             !self.is_reconciled && self.is_scheduled && (plan.work.lost > 0 || plan.revisit.granted.lost);
@@ -134,7 +178,7 @@ impl Keys {
         for item in missed.iter().filter(|item| has_row(item)) {
             claims.push(ItemClaim { key: item.id.into(), digest: None, label: item.label.clone() });
         }
-        let mut verdicts = self.verdicts(plan, &claims).await?.into_iter();
+        let mut verdicts = self.verdicts(plan, &claims, &mut None).await?.into_iter();
         if self.is_reconciled || !self.only_changes {
             return Ok(());
         }

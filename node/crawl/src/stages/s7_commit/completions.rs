@@ -43,6 +43,10 @@ impl Completions {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     pub(super) fn append(&mut self, later: &mut Self) {
         self.waiting.append(&mut later.waiting);
         self.visits.append(&mut later.visits);

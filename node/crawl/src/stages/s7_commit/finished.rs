@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dolomedes_raft::codec::encode_entry;
 use dolomedes_raft::command::{
-    Completion, Consumer, LeaseRef, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueId,
-    rounds::Visit,
+    Command, Completion, Consumer, Entry, LeaseRef, MessageId, MessageResult, NewMessage, Outcome,
+    PolitenessUpdate, QueueId, rounds::Visit,
 };
 use dolomedes_sink::{
     record::{Envelope, Exchange, Extras},
@@ -32,6 +33,7 @@ pub struct Finished {
     record: Option<Box<Recorded>>,
     /// Those of the record, without its items.
     extras: Option<Box<Extras>>,
+    is_of_fast_host: bool,
 }
 
 /// The output for one URL.
@@ -57,12 +59,18 @@ pub struct SpoolRecord {
     pub(super) trace_id: u128,
     envelope: Envelope,
     extras: Extras,
+    /// The links that it carries.
+    pub(super) links: Vec<NewMessage>,
     _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl SpoolRecord {
     /// The bytes to append. This copies the body, so the pipeline leaves it to the thread that writes the spool.
-    pub fn encode(self) -> Vec<u8> {
+    pub fn encode(mut self) -> Vec<u8> {
+        if !self.links.is_empty() {
+            let put = Command::Put { queue: self.envelope.queue, messages: self.links };
+            self.extras.links = encode_entry(&Entry { stamp: 0, commands: vec![put] }).into();
+        }
         self.envelope.encode_with(self.extras)
     }
 
@@ -117,7 +125,7 @@ impl Finished {
     }
 
     fn of(completion: Completion) -> Self {
-        Self { completion, outlinks: Vec::new(), record: None, extras: None }
+        Self { completion, outlinks: Vec::new(), record: None, extras: None, is_of_fast_host: false }
     }
 
     /// Sets the links to enqueue before the result is committed.
@@ -134,6 +142,13 @@ impl Finished {
 
     pub(crate) fn with_extras(self, extras: Option<Box<Extras>>) -> Self {
         Self { extras, ..self }
+    }
+
+    /// Says whether more results of the host will follow soon.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_fast_host(self, is_of_fast_host: bool) -> Self {
+        Self { is_of_fast_host, ..self }
     }
 
     /// Adds links that take precedence over the result's own links to the same URLs.
@@ -164,10 +179,17 @@ impl Finished {
             + self.outlinks.iter().map(message_bytes).sum::<usize>()
     }
 
-    /// Roughly how long no request depends on this result: the host's politeness delay, unless it holds a memory permit.
+    /// Roughly how long no request depends on this result: usually the host's politeness delay, unless it holds a memory permit.
     pub(super) fn slack_ms(&self) -> u64 {
         let holds_permit = self.record.as_ref().is_some_and(|record| record._room.is_some());
-        self.completion.pace.as_ref().filter(|_| !holds_permit).map_or(0, |pace| pace.delay_ms)
+        let Completion { pace, results, release, .. } = &self.completion;
+        let Some(pace) = pace.as_ref().filter(|_| !holds_permit) else { return 0 };
+        let is_done = results.iter().all(|result| matches!(result.outcome, Outcome::Done { .. }));
+        // A host that keeps its lease does not wait for this. New host state, such as a login, must be stored soon.
+        if self.is_of_fast_host && is_done && !release && pace.note.is_none() {
+            return u64::MAX;
+        }
+        pace.delay_ms
     }
 
     /// Splits into the inputs of the three stages. A record gets the sequence number `sequence`.
@@ -177,7 +199,7 @@ impl Finished {
         consumer: Consumer,
         sequence: u64,
     ) -> (Vec<NewMessage>, Option<SpoolRecord>, Completion) {
-        let Self { mut completion, outlinks, record, extras } = self;
+        let Self { mut completion, outlinks, record, extras, .. } = self;
         let (Some(record), [result]) = (record, completion.results.as_mut_slice()) else {
             return (outlinks, None, completion);
         };
@@ -203,7 +225,7 @@ impl Finished {
         };
         let mut extras = Extras { items, ..*extras.unwrap_or_default() };
         extras.visit.iter_mut().for_each(|visit| visit.sequence = sequence);
-        (outlinks, Some(SpoolRecord { trace_id, envelope, extras, _permit }), completion)
+        (outlinks, Some(SpoolRecord { trace_id, envelope, extras, links: Vec::new(), _permit }), completion)
     }
 }
 

@@ -1,33 +1,42 @@
-//! The shell of the commit [`Pipeline`]: one task that runs its effects against the frontier, the spool and the sinks.
+//! The shell of the commit [`Pipeline`]. The crawl loop owns it, and each effect runs in a task of its own.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use anyhow::Context as _;
 use dolomedes_raft::command::{Command, Consumer, NewMessage, QueueId, Reply};
 use dolomedes_sink::sink::Outputs;
 use dolomedes_storage::spool::Spool;
-use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
-    sync::mpsc,
-    task::spawn_blocking,
-    time::{Instant, sleep, sleep_until},
+    task::{JoinSet, spawn_blocking},
+    time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
     CommittedBatch, Effect, Finished, Pipeline, SpoolRecord,
     outbox::{FULL_RETRY_MS, Outbox},
-    pipeline::MIN_LINGER_MS,
 };
-use crate::{frontier::Frontier, links::rules::LinkRules, observe};
+use crate::{
+    frontier::{Answer, Frontier},
+    links::rules::LinkRules,
+    observe,
+    schedule::scheduler::HostScheduler,
+};
 
 const PUT_FAILED: &str = "cannot queue links";
 const SPOOL_FAILED: &str = "cannot write records to the spool";
 const COMPLETE_FAILED: &str = "cannot commit results";
 const DELIVERY_FAILED: &str = "records cannot be delivered";
 
-/// Commits the results of one run of a job.
-pub(crate) struct Finisher {
+/// Where the results of one run of a job go.
+pub(crate) struct Targets {
     pub frontier: Frontier,
     pub queue: QueueId,
     pub consumer: Consumer,
@@ -36,147 +45,126 @@ pub(crate) struct Finisher {
     pub stop: CancellationToken,
 }
 
-type Reports = mpsc::UnboundedSender<anyhow::Result<CommittedBatch>>;
-
 /// The result of an effect.
-enum Event {
+pub(crate) enum Event {
     Put(Reply),
     Synced(Box<Spool>),
-    Completed(Reply),
+    /// With the answer to the claim that followed, if one did.
+    Completed(Reply, Option<Answer>),
+}
+
+/// Commits results. After any input, drain [`Self::poll`] and then call [`Self::send_completion`].
+pub(crate) struct Finisher {
+    targets: Arc<Targets>,
+    pipeline: Pipeline,
+    /// Results that the pipeline has no room for. Bounded, because no request starts while there are `max_backlog`.
+    backlog: VecDeque<Finished>,
+    max_backlog: usize,
+    /// The command that waits for [`Self::send_completion`].
+    completion: Option<Command>,
+    /// `None` during a write.
+    spool: Option<Box<Spool>>,
+    is_spool_full: Arc<AtomicBool>,
+    tasks: JoinSet<anyhow::Result<Event>>,
 }
 
 impl Finisher {
-    /// Starts the task. The sender buffers `depth` results, and the receiver yields each committed batch or error. After an
-    /// error, or once the sender is dropped, the task finishes what it can, closes the spool and then ends the receiver.
-    pub(crate) fn start(
-        mut self,
-        spool: Spool,
-        depth: usize,
-    ) -> (mpsc::Sender<Finished>, mpsc::UnboundedReceiver<anyhow::Result<CommittedBatch>>) {
-        let (sender, results) = mpsc::channel(depth);
-        // Bounded in effect: there is at most one report for each result that the receiver's owner has sent.
-        let (reports, receiver) = mpsc::unbounded_channel();
-        // A failure cancels this token, but must not look like a request to stop the crawl.
-        self.stop = self.stop.child_token();
-        tokio::spawn(async move {
-            let run = Run {
-                finisher: &self,
-                reports: &reports,
-                pipeline: Pipeline::new(self.queue, self.consumer, spool.last_seq()),
-                spool: Some(Box::new(spool)),
-                in_flight: FuturesUnordered::new(),
-                started: Instant::now(),
-            };
-            run.until_drained(results).await;
-            drop(self);
-        });
-        (sender, receiver)
-    }
-
-    async fn put(&self, links: Vec<NewMessage>) -> anyhow::Result<Event> {
-        put(&self.frontier, self.queue, links).await.map(Event::Put)
-    }
-
-    async fn spool(&self, mut spool: Box<Spool>, records: Vec<SpoolRecord>) -> anyhow::Result<Event> {
-        // A stopping crawl exceeds the limit by what is in flight, so that a sink that is down cannot hold it up.
-        while spool.is_full() && !self.stop.is_cancelled() {
-            self.delivery.progress.flush();
-            if let Some(failure) = self.delivery.failure() {
-                return Err(failure.context(DELIVERY_FAILED));
-            }
-            sleep(Duration::from_millis(FULL_RETRY_MS)).await;
+    pub(crate) fn new(mut targets: Targets, spool: Spool, max_backlog: usize) -> Self {
+        // Closing cancels this token, which must not look like a request to stop the crawl.
+        targets.stop = targets.stop.child_token();
+        let mut pipeline = Pipeline::new(targets.queue, targets.consumer, spool.last_seq());
+        if let Frontier::Embedded(_) = targets.frontier {
+            pipeline.carry_links();
         }
-        let write = move || {
-            let _spans: Vec<_> =
-                records.iter().filter_map(|record| observe::write_span(record.trace_id)).collect();
-            for record in records {
-                record.append_to(&mut spool)?;
-            }
-            spool.sync()?;
-            anyhow::Ok(Event::Synced(spool))
-        };
-        spawn_blocking(write).await?.context(SPOOL_FAILED)
+        Self {
+            pipeline,
+            targets: Arc::new(targets),
+            backlog: VecDeque::new(),
+            max_backlog,
+            completion: None,
+            spool: Some(Box::new(spool)),
+            is_spool_full: Arc::default(),
+            tasks: JoinSet::new(),
+        }
     }
 
-    async fn complete(&self, command: Command) -> anyhow::Result<Event> {
-        self.frontier.submit(command).await.map(Event::Completed).context(COMPLETE_FAILED)
+    pub(crate) fn has_room(&self) -> bool {
+        self.backlog.len() < self.max_backlog
     }
-}
 
-/// The state of the task.
-struct Run<'a> {
-    finisher: &'a Finisher,
-    reports: &'a Reports,
-    pipeline: Pipeline,
-    /// `None` during a write.
-    spool: Option<Box<Spool>>,
-    in_flight: FuturesUnordered<BoxFuture<'a, anyhow::Result<Event>>>,
-    started: Instant,
-}
+    /// Whether commits wait until a sink has made room in the spool.
+    pub(crate) fn awaits_sink(&self) -> bool {
+        self.is_spool_full.load(Relaxed)
+    }
 
-impl Run<'_> {
-    async fn until_drained(mut self, mut results: mpsc::Receiver<Finished>) {
-        let (mut closed, mut failed) = (false, false);
+    pub(crate) fn push(&mut self, result: Finished) {
+        self.backlog.push_back(result);
+    }
+
+    pub(crate) fn next_timeout(&self) -> Option<u64> {
+        self.pipeline.next_timeout()
+    }
+
+    /// Starts the effects that are due or that `scheduler` waits for, and returns the next committed batch.
+    pub(crate) fn poll(
+        &mut self,
+        scheduler: &mut HostScheduler,
+        now: u64,
+    ) -> anyhow::Result<Option<CommittedBatch>> {
+        let batch = self.run_effects(now, |pipeline| pipeline.hurry(scheduler, now))?;
+        self.pipeline.announce_links(scheduler, now);
+        Ok(batch)
+    }
+
+    pub(super) fn run_effects(
+        &mut self,
+        now: u64,
+        hurry: impl Fn(&mut Pipeline),
+    ) -> anyhow::Result<Option<CommittedBatch>> {
         loop {
-            let now = self.now();
-            while !failed
-                && self.pipeline.has_room()
-                && let Ok(result) = results.try_recv()
-            {
+            while let Some(result) = self.backlog.pop_front_if(|_| self.pipeline.has_room()) {
                 self.pipeline.push(result, now);
             }
-            let step =
-                if let Some(effect) = self.pipeline.poll(now, self.finisher.delivery.progress.released()) {
-                    self.execute(effect)
-                } else {
-                    // While a batch fills, collecting results on a timer is cheaper than waking up for each one.
-                    let timeout = self.pipeline.next_timeout().filter(|_| !failed);
-                    let wake = Duration::from_millis(timeout.unwrap_or(now).min(now + MIN_LINGER_MS));
-                    let awaits_result = !closed && !failed && timeout.is_none() && self.pipeline.has_room();
-                    tokio::select! {
-                        Some(event) = self.in_flight.next() => event.and_then(|event| self.handle(event)),
-                        () = sleep_until(self.started + wake), if timeout.is_some() => Ok(()),
-                        result = results.recv(), if awaits_result => {
-                            match result {
-                                Some(result) => self.pipeline.push(result, self.now()),
-                                None => closed = true,
-                            }
-                            Ok(())
-                        }
-                        else => return,
-                    }
-                };
-            if let Err(error) = step {
-                failed = true;
-                self.finisher.stop.cancel();
-                self.report(Err(error));
+            hurry(&mut self.pipeline);
+            match self.pipeline.poll(now, self.targets.delivery.progress.released()) {
+                Some(Effect::Put(links)) => {
+                    let targets = self.targets.clone();
+                    self.tasks.spawn(async move {
+                        put(&targets.frontier, targets.queue, links).await.map(Event::Put)
+                    });
+                }
+                Some(Effect::Spool(records)) => {
+                    let spool = self.spool.take().context(SPOOL_FAILED)?;
+                    self.tasks.spawn(write(self.targets.clone(), spool, records, self.is_spool_full.clone()));
+                }
+                Some(Effect::Complete(command)) => self.completion = Some(command),
+                Some(Effect::Deliver(verdicts)) => {
+                    self.targets.delivery.decide(verdicts).context(DELIVERY_FAILED)?
+                }
+                Some(Effect::Committed(batch)) => return Ok(Some(batch)),
+                None if self.pipeline.has_room() && !self.backlog.is_empty() => {}
+                None => return Ok(None),
             }
         }
     }
 
-    fn now(&self) -> u64 {
-        self.started.elapsed().as_millis() as u64
+    /// Sends the completion that is due, with `claim` behind it. If there is none, returns `claim`.
+    pub(crate) fn send_completion(&mut self, claim: Option<Command>) -> Option<Command> {
+        let Some(completion) = self.completion.take() else { return claim };
+        self.tasks.spawn(complete(self.targets.clone(), self.pipeline.take_carried(), completion, claim));
+        None
     }
 
-    fn execute(&mut self, effect: Effect) -> anyhow::Result<()> {
-        let finisher = self.finisher;
-        match effect {
-            Effect::Put(links) => self.in_flight.push(Box::pin(finisher.put(links))),
-            Effect::Spool(records) => {
-                let spool = self.spool.take().context(SPOOL_FAILED)?;
-                self.in_flight.push(Box::pin(finisher.spool(spool, records)));
-            }
-            Effect::Complete(command) => self.in_flight.push(Box::pin(finisher.complete(command))),
-            Effect::Deliver(verdicts) => finisher.delivery.decide(verdicts).context(DELIVERY_FAILED)?,
-            Effect::Committed(batch) => self.report(Ok(batch)),
-        }
-        Ok(())
+    /// Waits for an effect to end; `None` if none runs. Safe to cancel.
+    pub(crate) async fn next_event(&mut self) -> Option<anyhow::Result<Event>> {
+        Some(self.tasks.join_next().await?.context("the commit pipeline stopped").flatten())
     }
 
-    fn handle(&mut self, event: Event) -> anyhow::Result<()> {
+    /// Returns the answer to a claim that [`Self::send_completion`] has taken.
+    pub(crate) fn handle(&mut self, event: Event, now: u64) -> anyhow::Result<Option<Answer>> {
         match event {
             Event::Put(reply) => {
-                let (known, now) = (&self.finisher.rules.known, self.now());
+                let known = &self.targets.rules.known;
                 let new = self.pipeline.handle_put(reply, now, |fingerprint| known.insert(fingerprint));
                 observe::count_new_links(new.context(PUT_FAILED)?);
             }
@@ -184,17 +172,92 @@ impl Run<'_> {
                 self.spool = Some(spool);
                 self.pipeline.handle_synced();
             }
-            Event::Completed(reply) => self.pipeline.handle_completed(reply).context(COMPLETE_FAILED)?,
+            Event::Completed(reply, claimed) => {
+                self.pipeline.handle_completed(reply).context(COMPLETE_FAILED)?;
+                return Ok(claimed);
+            }
         }
-        Ok(())
+        Ok(None)
     }
 
-    fn report(&self, report: anyhow::Result<CommittedBatch>) {
-        if self.reports.send(report).is_err() {
-            // The crawl was dropped, so stop waiting for its sinks.
-            self.finisher.stop.cancel();
+    /// Commits what a failure has left, as far as that is possible, and closes the spool. Further errors follow from the first.
+    pub(crate) async fn close(mut self, now: u64) {
+        self.targets.stop.cancel();
+        loop {
+            while let Ok(Some(_)) = self.run_effects(now, Pipeline::flush) {}
+            self.send_completion(None);
+            let Some(event) = self.next_event().await else { return };
+            let _ = event.and_then(|event| self.handle(event, now));
         }
     }
+}
+
+/// Submits the carried `links`, a completion and a claim, in this order and in as few entries as possible.
+async fn complete(
+    targets: Arc<Targets>,
+    links: Vec<NewMessage>,
+    completion: Command,
+    claim: Option<Command>,
+) -> anyhow::Result<Event> {
+    let Targets { frontier, queue, rules, .. } = &*targets;
+    let handle_put = |outbox: &mut Outbox, reply| {
+        let outcome =
+            outbox.handle(reply, |fingerprint| rules.known.insert(fingerprint)).context(PUT_FAILED)?;
+        anyhow::ensure!(!outcome.is_full, "{PUT_FAILED}: the frontier is full");
+        observe::count_new_links(outcome.accepted);
+        Ok(())
+    };
+    let mut outbox = Outbox::new(links);
+    let mut commands = Vec::new();
+    let mut spans = None;
+    while let Some(messages) = outbox.poll() {
+        if outbox.has_unsent() {
+            handle_put(&mut outbox, put(frontier, *queue, messages).await?)?;
+        } else {
+            spans = Some(observe::Enqueue::begin(&messages));
+            commands.push(Command::Put { queue: *queue, messages });
+        }
+    }
+    commands.push(completion);
+    commands.extend(claim);
+    let mut answers = frontier.submit_in_order(commands).await.into_iter();
+    if let Some(spans) = spans {
+        let reply = answers.next().context(PUT_FAILED)?.context(PUT_FAILED)?;
+        if let Reply::Put(statuses) = &reply {
+            spans.end(statuses);
+        }
+        handle_put(&mut outbox, reply)?;
+    }
+    let reply = answers.next().context(COMPLETE_FAILED)?.context(COMPLETE_FAILED)?;
+    Ok(Event::Completed(reply, answers.next()))
+}
+
+async fn write(
+    targets: Arc<Targets>,
+    mut spool: Box<Spool>,
+    records: Vec<SpoolRecord>,
+    is_full: Arc<AtomicBool>,
+) -> anyhow::Result<Event> {
+    // A stopping crawl exceeds the limit by what is in flight, so that a sink that is down cannot hold it up.
+    while spool.is_full() && !targets.stop.is_cancelled() {
+        is_full.store(true, Relaxed);
+        targets.delivery.progress.flush();
+        if let Some(failure) = targets.delivery.failure() {
+            return Err(failure.context(DELIVERY_FAILED));
+        }
+        sleep(Duration::from_millis(FULL_RETRY_MS)).await;
+    }
+    is_full.store(false, Relaxed);
+    let write = move || {
+        let _spans: Vec<_> =
+            records.iter().filter_map(|record| observe::write_span(record.trace_id)).collect();
+        for record in records {
+            record.append_to(&mut spool)?;
+        }
+        spool.sync()?;
+        anyhow::Ok(Event::Synced(spool))
+    };
+    spawn_blocking(write).await?.context(SPOOL_FAILED)
 }
 
 /// Enqueues messages that belong to no result, such as seeds, and returns how many were new. `on_known` gets each fingerprint

@@ -8,7 +8,11 @@ use dolomedes_raft::command::{Command, LeaseRef, MessageId, Outcome};
 use dolomedes_sink::totals::Class;
 use tokio_util::sync::CancellationToken;
 
-use super::{Finished, Recorded, finisher::Finisher, pipeline::BATCH_BYTES};
+use super::{
+    Finished, Recorded,
+    finisher::{Finisher, Targets},
+    pipeline::BATCH_BYTES,
+};
 use crate::{
     config::resolve::resolve, crawl::open, frontier::Frontier, model::job::JobDirs,
     schedule::scheduler::LeaseUpdate,
@@ -55,16 +59,20 @@ async fn a_refused_completion_ends_the_wait_for_a_full_spool() {
     frontier.submit(Command::Attach { node: open::WORKER }).await.unwrap();
 
     let (spooled, delivery, stop) = (spool.reader(), supervisor.outputs.clone(), CancellationToken::new());
-    let (results, mut reports) =
-        Finisher { frontier, queue, consumer, rules, delivery, stop }.start(spool, 2);
+    let mut finisher = Finisher::new(Targets { frontier, queue, consumer, rules, delivery, stop }, spool, 2);
     for index in [1, 2] {
-        results.try_send(large_result(index)).unwrap();
+        finisher.push(large_result(index));
     }
-    drop(results);
-    let mut next_report = async || tokio::time::timeout(TIMEOUT, reports.recv()).await.expect("deadlock");
-    let error = next_report().await.unwrap().unwrap_err();
+    let error = loop {
+        assert!(finisher.run_effects(0, |_| {}).unwrap().is_none());
+        finisher.send_completion(None);
+        let event = tokio::time::timeout(TIMEOUT, finisher.next_event()).await.expect("deadlock");
+        if let Err(error) = finisher.handle(event.unwrap().unwrap(), 0) {
+            break error;
+        }
+    };
     assert_eq!(error.to_string(), "cannot commit results");
-    assert!(next_report().await.is_none());
+    tokio::time::timeout(TIMEOUT, finisher.close(0)).await.expect("deadlock");
     assert_eq!(spooled.synced_upto(), 2, "the second record must have reached the full spool");
     assert_eq!(supervisor.outputs.progress.released(), 0);
     node.close().await.unwrap();

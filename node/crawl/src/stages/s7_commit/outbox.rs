@@ -39,6 +39,10 @@ impl Outbox {
         self.messages.is_empty()
     }
 
+    pub(super) fn has_unsent(&self) -> bool {
+        self.messages.len() > self.in_flight
+    }
+
     /// The messages of the next `Put`, unless one is in flight.
     pub(super) fn poll(&mut self) -> Option<Vec<NewMessage>> {
         if self.in_flight > 0 || self.is_empty() {
@@ -51,6 +55,15 @@ impl Outbox {
         });
         self.in_flight = fitting.count().max(1);
         Some(self.messages.range(..self.in_flight).cloned().collect())
+    }
+
+    /// The messages of all `Put`s, for a frontier that is never full.
+    pub(super) fn into_puts(mut self) -> impl Iterator<Item = Vec<NewMessage>> {
+        std::iter::from_fn(move || {
+            let messages = self.poll()?;
+            self.messages.drain(..std::mem::take(&mut self.in_flight));
+            Some(messages)
+        })
     }
 
     /// Handles the reply to the `Put` in flight. `on_known` gets each fingerprint that the frontier now has.

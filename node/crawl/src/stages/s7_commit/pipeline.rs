@@ -8,6 +8,9 @@
 //!
 //! The first three stages run concurrently, each on one batch at a time. Batches never overtake each other, and those that wait
 //! for the same stage are merged.
+//!
+//! In an embedded crawl, a record *carries* its links through the spool instead, and they are put in the log entry of its completion.
+//! That saves an entry. Nor can a crash repeat a page whose links are queued, which would fork a listing whose cursors change.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -20,6 +23,7 @@ use super::{
     completions::Completions,
     outbox::{FULL_RETRY_MS, Outbox},
 };
+use crate::{schedule::scheduler::HostScheduler, stages::s5_extract::page::message_bytes};
 
 /// A batch with this many results or bytes is full, and starts at once.
 pub(super) const BATCH_RESULTS: usize = 512;
@@ -30,6 +34,8 @@ pub(super) const MIN_LINGER_MS: u64 = 5;
 const MAX_LINGER_MS: u64 = 50;
 /// Within those bounds, a result waits for this fraction of its host's politeness delay, which slows the host by 3 % at most.
 const LINGER_DIVISOR: u64 = 32;
+/// More links than this, as in a sitemap, are not worth writing twice.
+const MAX_CARRIED_BYTES: usize = 256 << 10;
 /// The maximum number of batches between two stages.
 const STAGE_DEPTH: usize = 2;
 
@@ -55,7 +61,7 @@ pub struct CommittedBatch {
     pub results: usize,
     /// The sum of their [`Finished::bytes`].
     pub bytes: usize,
-    /// Whether any outlink was new.
+    /// Whether any outlink was new, or may have been.
     pub grew: bool,
     /// For each completion: the lease, whether it is still held, and how many URLs of its host are ready.
     pub leases: Vec<(LeaseRef, bool, u64)>,
@@ -72,6 +78,9 @@ impl CommittedBatch {
 #[derive(Debug, Default)]
 struct Batch {
     links: Vec<NewMessage>,
+    carried: Vec<NewMessage>,
+    /// For each result with links to its own host: its lease and their number.
+    own_links: Vec<(LeaseRef, u64)>,
     records: Vec<SpoolRecord>,
     completions: Completions,
     summary: CommittedBatch,
@@ -82,16 +91,23 @@ impl Batch {
         self.summary.results >= BATCH_RESULTS || self.summary.bytes >= BATCH_BYTES
     }
 
-    /// Removes the batches that wait for a stage, as one. Their links are already enqueued.
+    /// Removes the batches that wait for a stage, as one. Their `links` are already enqueued.
     fn merge(waiting: &mut VecDeque<Self>) -> Option<Self> {
-        waiting.drain(..).reduce(|mut batch, mut next| {
-            batch.records.append(&mut next.records);
-            batch.completions.append(&mut next.completions);
-            batch.summary.results += next.summary.results;
-            batch.summary.bytes += next.summary.bytes;
-            batch.summary.grew |= next.summary.grew;
-            batch
-        })
+        let mut batch = waiting.pop_front()?;
+        for next in waiting.drain(..) {
+            batch.append(next);
+        }
+        Some(batch)
+    }
+
+    fn append(&mut self, mut next: Self) {
+        self.carried.append(&mut next.carried);
+        self.own_links.append(&mut next.own_links);
+        self.records.append(&mut next.records);
+        self.completions.append(&mut next.completions);
+        self.summary.results += next.summary.results;
+        self.summary.bytes += next.summary.bytes;
+        self.summary.grew |= next.summary.grew;
     }
 }
 
@@ -111,6 +127,7 @@ pub struct Pipeline {
     queue: QueueId,
     consumer: Consumer,
     last_sequence: u64,
+    carries_links: bool,
 
     filling: Batch,
     /// When `filling` starts even if it is not full; `None` if it is empty.
@@ -138,6 +155,7 @@ impl Pipeline {
             queue,
             consumer,
             last_sequence,
+            carries_links: false,
             filling: Batch::default(),
             linger_until: None,
             putting: None,
@@ -168,11 +186,61 @@ impl Pipeline {
         let batch = &mut self.filling;
         batch.summary.results += 1;
         batch.summary.bytes += result.bytes();
-        let (links, record, completion) = result.split(self.queue, self.consumer, self.last_sequence + 1);
+        let (mut links, mut record, completion) =
+            result.split(self.queue, self.consumer, self.last_sequence + 1);
         self.last_sequence += u64::from(record.is_some());
-        batch.links.extend(links);
+        if let own @ 1.. = HostScheduler::count_own_links(&completion.lease, &links) {
+            batch.own_links.push((completion.lease.clone(), own));
+        }
+        if self.carries_links
+            && let Some(record) = &mut record
+            && links.iter().map(message_bytes).sum::<usize>() <= MAX_CARRIED_BYTES
+        {
+            record.links.clone_from(&links);
+            batch.carried.append(&mut links);
+        }
+        batch.links.append(&mut links);
         batch.completions.push(completion, record.as_ref().and_then(SpoolRecord::visit));
         batch.records.extend(record);
+    }
+
+    /// Lets records carry their links. The frontier must never be full, and must accept every resubmission.
+    #[doc(hidden)]
+    pub fn carry_links(&mut self) {
+        self.carries_links = true;
+    }
+
+    /// The links to put ahead of the [`Effect::Complete`] that was just polled.
+    #[doc(hidden)]
+    pub fn take_carried(&mut self) -> Vec<NewMessage> {
+        let Some(batch) = &mut self.completing else { return Vec::new() };
+        batch.summary.grew |= !batch.carried.is_empty();
+        distinct(std::mem::take(&mut batch.carried))
+    }
+
+    /// Tells `scheduler` of the links that a claim behind the outstanding [`Effect::Complete`] can get.
+    #[doc(hidden)]
+    pub fn announce_links(&mut self, scheduler: &mut HostScheduler, now: u64) {
+        if let Some(batch) = self.completing.as_mut().filter(|batch| batch.completions.is_empty()) {
+            for (lease, count) in batch.own_links.drain(..) {
+                scheduler.handle_links_sent(&lease, count, now);
+            }
+        }
+    }
+
+    /// Ends the linger if `scheduler` is waiting for the batch. Behind another one, it would gain little.
+    #[doc(hidden)]
+    pub fn hurry(&mut self, scheduler: &HostScheduler, now: u64) {
+        let is_idle = self.putting.is_none() && self.spooling.is_none() && self.completing.is_none();
+        let is_awaited = |(lease, _): &(LeaseRef, u64)| scheduler.awaits_links(lease, now);
+        if is_idle && (scheduler.awaits_commit(now) || self.filling.own_links.iter().any(is_awaited)) {
+            self.flush();
+        }
+    }
+
+    /// Starts the batch that is filling as soon as possible.
+    pub(super) fn flush(&mut self) {
+        self.linger_until = self.linger_until.and(Some(0));
     }
 
     /// When to poll again if nothing else happens.
@@ -192,10 +260,7 @@ impl Pipeline {
         let is_due = self.filling.is_full() || self.linger_until.is_some_and(|until| until <= now);
         if is_due && self.can_start() {
             self.linger_until = None;
-            let mut links = std::mem::take(&mut self.filling.links);
-            let mut seen = HashSet::with_capacity(links.len());
-            links.retain(|link| crate::model::known::entry_of(link).is_none_or(|entry| seen.insert(entry)));
-            self.outbox = Outbox::new(links);
+            self.outbox = Outbox::new(distinct(std::mem::take(&mut self.filling.links)));
             self.putting = Some(std::mem::take(&mut self.filling));
         }
         if self.outbox.is_empty() {
@@ -276,4 +341,10 @@ impl Pipeline {
             .extend(leases.map(|(lease, verdict)| (lease, verdict.stands, verdict.ready_left)));
         Ok(())
     }
+}
+
+fn distinct(mut links: Vec<NewMessage>) -> Vec<NewMessage> {
+    let mut seen = HashSet::with_capacity(links.len());
+    links.retain(|link| crate::model::known::entry_of(link).is_none_or(|entry| seen.insert(entry)));
+    links
 }

@@ -7,10 +7,13 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use dolomedes_raft::command::{Attached, Command, rounds::CompleteVisits};
+use dolomedes_raft::{
+    codec::decode_entry,
+    command::{Attached, Command, rounds::CompleteVisits},
+};
 use dolomedes_sink::record::Envelope;
 
-use super::completions::Completions;
+use super::{completions::Completions, outbox::Outbox};
 
 /// The spool has lost records that were durable.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +32,7 @@ pub fn undecided(decided_upto: u64, last_sequence: u64) -> Result<RangeInclusive
 }
 
 /// The commands that complete consecutive spool records under their original fencing tokens. They are batched, because an
-/// fsync for each record would slow every restart.
+/// fsync for each record would slow every restart. The links that the records carry are put first, so submit the commands in order.
 ///
 /// The replies can be ignored. A command from a superseded incarnation is refused as a whole; the receipt then does not cover
 /// its records, and they are skipped.
@@ -37,11 +40,24 @@ pub fn resubmissions(
     records: impl IntoIterator<Item = (u64, Bytes)>,
 ) -> dolomedes_storage::Result<Vec<Command>> {
     let mut envelopes = Vec::new();
+    let mut carried = Vec::new();
     for (sequence, body) in records {
         let (envelope, extras) = Envelope::decode_with_extras(&body)?;
+        if !extras.links.is_empty() {
+            for put in decode_entry(extras.links)?.commands {
+                if let Command::Put { queue, messages } = put {
+                    carried.push((queue, messages));
+                }
+            }
+        }
         envelopes.push((sequence, envelope, extras.visit));
     }
     let mut commands = Vec::new();
+    for run in carried.chunk_by(|(a, _), (b, _)| a == b) {
+        let Some(&(queue, _)) = run.first() else { continue };
+        let links = run.iter().flat_map(|(_, links)| links).cloned().collect();
+        commands.extend(Outbox::new(links).into_puts().map(|messages| Command::Put { queue, messages }));
+    }
     for run in envelopes.chunk_by(|(_, a, _), (_, b, _)| (a.queue, a.consumer) == (b.queue, b.consumer)) {
         let Some(&(_, Envelope { queue, consumer, .. }, _)) = run.first() else { continue };
         let mut pending = Completions::default();
