@@ -15,6 +15,8 @@ const MAX_RULES: usize = 4_096;
 #[derive(Debug, Default)]
 pub struct Health {
     rules: BTreeMap<String, Rule>,
+    /// Whether other nodes or earlier runs have pages that are not counted here.
+    is_partial: bool,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +46,11 @@ impl Health {
         }
     }
 
+    /// Notes that the counts cover only a part of the job. A rule is then reported only if it fails on a whole sample of pages.
+    pub fn set_partial(&mut self) {
+        self.is_partial = true;
+    }
+
     /// Does not report this rule for having had no page, as a callback may in a resumed run.
     pub fn allow_idle(&mut self, name: &str) {
         if let Some(rule) = self.rules.get_mut(name) {
@@ -60,7 +67,7 @@ impl Health {
         for (name, rule) in self.rules.iter_mut().filter(|(_, rule)| rule.active) {
             rule.offered += 1;
             if rule.offered == FIRST_REVIEW {
-                warnings.extend(rule.review(name));
+                warnings.extend(rule.review(name, self.is_partial));
             }
         }
         warnings
@@ -86,19 +93,12 @@ impl Health {
         self.rules.values_mut().for_each(|rule| rule.has_uncounted_items = true);
     }
 
-    /// Notes that a rule has had results, perhaps on another node or in an earlier run.
-    pub fn confirm_rule(&mut self, name: &str) {
-        if let Some(rule) = self.rules.get_mut(name) {
-            rule.has_uncounted_items = true;
-        }
-    }
-
     /// Warnings for the rules that have had no result so far.
     pub fn review(&self) -> Vec<String> {
         self.rules
             .iter()
             .filter(|(_, rule)| rule.active)
-            .filter_map(|(name, rule)| rule.review(name))
+            .filter_map(|(name, rule)| rule.review(name, self.is_partial))
             .collect()
     }
 
@@ -128,20 +128,42 @@ impl Rule {
         ))
     }
 
-    fn review(&self, name: &str) -> Option<String> {
+    fn review(&self, name: &str, is_partial: bool) -> Option<String> {
         let RuleCounts { pages, items, empty, missing_required, .. } = self.counts;
-        let problem = match (pages, items) {
+        let symptom = match (pages, items) {
             _ if self.offered == 0 => return None,
+            _ if is_partial && pages < u64::from(SAMPLE) => return None,
             (_, 0) if self.has_uncounted_items => return None,
             (0, _) if self.may_be_idle => return None,
-            (0, _) => "has matched no page; check its `match`",
-            _ if empty == pages => "has produced no item; check its selectors",
-            (_, 1..) if missing_required == items => {
-                "lacks a required field in every item; see their `errors`"
-            }
+            (0, _) => Symptom::NoPage,
+            _ if empty == pages => Symptom::NoItem,
+            (_, 1..) if missing_required == items => Symptom::NoCompleteItem,
             _ => return None,
         };
-        Some(format!("rule `{name}` {problem}"))
+        Some(symptom.describe(name))
+    }
+}
+
+/// How a rule has had no result.
+#[derive(Clone, Copy, Debug)]
+pub enum Symptom {
+    /// It has matched no page.
+    NoPage,
+    /// Its pages are all empty.
+    NoItem,
+    /// All of its items lack a required field.
+    NoCompleteItem,
+}
+
+impl Symptom {
+    /// The warning for the rule with this name.
+    pub fn describe(self, name: &str) -> String {
+        let problem = match self {
+            Self::NoPage => "has matched no page; check its `match`",
+            Self::NoItem => "has produced no item; check its selectors",
+            Self::NoCompleteItem => "lacks a required field in every item; see their `errors`",
+        };
+        format!("rule `{name}` {problem}")
     }
 }
 
@@ -159,7 +181,10 @@ mod tests {
 
     /// The warnings after runs of (pages, items per page, incomplete items per page).
     fn warnings(runs: &[(usize, u64, u64)]) -> Vec<String> {
-        let mut health = Health::default();
+        warnings_of(Health::default(), runs)
+    }
+
+    fn warnings_of(mut health: Health, runs: &[(usize, u64, u64)]) -> Vec<String> {
         health.set_rules(["a"].into_iter());
         let mut warnings = health.count(&[]);
         for &(pages, items, missing_required) in runs {
@@ -184,5 +209,16 @@ mod tests {
         }
         assert!(warnings(&[(100, 1, 0), (10, 0, 0), (100, 5, 1)]).is_empty());
         assert!(warnings(&[(5, 1, 0), (300, 0, 0)]).is_empty());
+    }
+
+    #[test]
+    fn a_part_of_a_job_blames_a_rule_only_after_a_whole_sample() {
+        for (runs, expected) in
+            [(&[][..], 0), (&[(49, 0, 0)], 0), (&[(49, 2, 2)], 0), (&[(50, 0, 0)], 1), (&[(50, 2, 2)], 1)]
+        {
+            let mut health = Health::default();
+            health.set_partial();
+            assert_eq!(warnings_of(health, runs).len(), expected, "{runs:?}");
+        }
     }
 }

@@ -32,7 +32,7 @@ use url::Url;
 use self::changes::Change;
 pub use self::changes::Digests;
 pub use self::gone::{GONE_FILE, Missed};
-pub use self::health::{Health, describe};
+pub use self::health::{Health, Symptom, describe};
 pub use self::held::Held;
 pub use self::pool::submit as on_pool;
 

@@ -45,13 +45,6 @@ def test_a_broken_page_deletes_nothing(outage):
     assert not spider.round() and not spider.lines
 
 
-def test_a_run_that_gets_only_the_empty_last_page_does_not_blame_the_rule():
-    spider = Spider(listing().url(), PAGED)
-    spider.run("--max-pages", "5")
-    stderr = spider.run("--max-pages", "50").stderr
-    assert len(spider.items()) == 10 and "produced no item" not in stderr
-
-
 @pytest.mark.parametrize("end", [hits([]), NOT_FOUND, Response(status=204), hits([0, 1])])
 def test_a_listing_may_shrink_however_it_ends(end):
     site = listing(render=lambda ids: hits(ids) if ids else end)

@@ -487,7 +487,7 @@ impl Stages {
             }
             output.discount_duplicates();
             draft.optional.duplicate_items = Some(output.duplicates.len()).filter(|count| *count > 0);
-            self.extractor.count(plan, &output);
+            self.extractor.count(&output);
         }
         let mut body = reading::body(plan, rules, &draft.page, response, &output, listing);
         if page.has_content

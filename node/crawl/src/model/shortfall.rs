@@ -59,6 +59,8 @@ pub(crate) enum Kind {
     GoneHeld,
     /// The items could not be compared with their pages.
     Unreconciled,
+    /// A crash has forked a chain of requests.
+    Duplicated,
     /// A later round has not got a single page.
     NothingReached,
 }
@@ -87,6 +89,7 @@ impl Kind {
             Self::GoneUnconfirmed => "gone_unconfirmed",
             Self::GoneHeld => "gone_held",
             Self::Unreconciled => "items_unreconciled",
+            Self::Duplicated => "items_duplicated",
             Self::NothingReached => NOTHING_REACHED,
         })
     }
@@ -125,6 +128,7 @@ impl Kind {
                 "check the rule; if the items are really gone, run a round with --accept-gone (for a job, `job update`)"
             }
             Self::Unreconciled => "leave out fields that change at each request, or divide the job",
+            Self::Duplicated => "give the rule a `key`, which drops duplicates, and submit the job again",
             Self::NothingReached => {
                 "ask `dolomedes why` or `job why` about a seed, which robots.txt may now disallow"
             }

@@ -157,6 +157,11 @@ pub(super) struct Census {
     pub listing_age_ms: Option<u64>,
     /// The items without a key of requests that no page makes any more.
     pub stranded: u64,
+    /// By rule, the items without a key that this pass has found on pages that nothing leads to. In a cluster, an attempt
+    /// that is lost leaves such pages behind if it has queued its requests.
+    pub orphaned: BTreeMap<String, u64>,
+    /// Whether a page that makes requests has needed a further attempt in this pass.
+    pub has_retried_parent: bool,
     /// Those whose records are all lost.
     pub lost_workers: Vec<u64>,
     /// Whether rules have made any request, so that a page may be forgotten because the one before it has failed.
@@ -240,6 +245,12 @@ impl Census {
                 .iter()
                 .all(|rule| rule.keys.is_empty() && rule.left_out == 0 && !rule.is_empty_list);
         page.is_built = entry.is_dependent && latest.origin() != Origin::Redirect;
+        if status.backlog.since.is_some_and(|since| history.at >= since) {
+            self.has_retried_parent |= latest.leads_on && history.latest.attempt.number > 1;
+            if root.is_none() && page.is_built {
+                self.add_orphan(latest);
+            }
+        }
         if root.is_some() {
             self.add_items(id, &stock, is_reached, rules);
         } else if page.is_built && !page.is_listing {
@@ -257,6 +268,14 @@ impl Census {
             self.add_failures(id, stock);
         }
         self.pages.extend(self.keeps_pages.then_some(page));
+    }
+
+    fn add_orphan(&mut self, contents: &Contents) {
+        for rule in &contents.rules {
+            if rule.items > 0 && rule.keys.is_empty() && !contents.lacks_ids {
+                *self.orphaned.entry(rule.name.clone()).or_default() += rule.items;
+            }
+        }
     }
 
     fn add_items(&mut self, page: u64, stock: &Stock, is_reached: bool, rules: &RuleVersion) {

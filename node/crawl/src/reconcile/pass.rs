@@ -90,6 +90,8 @@ pub(super) async fn run(
         return Ok(());
     }
     let held = pass.check_rules(&mut census, &mut baseline);
+    pass.warn_of_rules_without_results(&census);
+    pass.check_orphans(&mut census);
     if has_gone {
         pass.remove_gone(&census, &held).await?;
     }
@@ -371,6 +373,38 @@ impl Pass<'_> {
             self.own.reporter.warn("recrawls", text);
         }
         held
+    }
+
+    /// A single run cannot tell, because other nodes or earlier runs may have had the rule's pages.
+    fn warn_of_rules_without_results(&self, census: &Census) {
+        let doubts = &census.doubts;
+        // A page that has failed is a shortfall already.
+        if !census.has_ended || doubts.is_outdated || doubts.listing.is_some() || doubts.new_page.is_some() {
+            return;
+        }
+        for rule in &self.rules.profiles {
+            if let Some(symptom) = census.counts.get(&rule.name).and_then(|counts| counts.symptom(rule)) {
+                self.own.reporter.warn("rules", symptom.describe(&rule.name));
+            }
+        }
+    }
+
+    /// Reports the items of a chain of requests that a crash has forked.
+    fn check_orphans(&self, census: &mut Census) {
+        // Under a schedule, a page may be visited twice in one pass without a crash.
+        if !census.has_retried_parent || !census.has_ended || self.judge.is_scheduled {
+            return;
+        }
+        // A listing that has failed may not have recorded its links.
+        if census.doubts.listing.is_some() {
+            return;
+        }
+        for (name, count) in &census.orphaned {
+            let cause = format!(
+                "{count} items of rule `{name}` may be duplicates, because a page was fetched again after a crash and led to other requests, such as a new cursor"
+            );
+            census.shortfalls.add(*count, Kind::Duplicated.at("", &cause));
+        }
     }
 
     async fn remove_gone(&self, census: &Census, held: &BTreeSet<String>) -> anyhow::Result<()> {

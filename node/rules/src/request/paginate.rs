@@ -86,11 +86,6 @@ impl Paging {
         &self.rule
     }
 
-    /// Whether an earlier page had entries.
-    pub fn has_entries(&self) -> bool {
-        self.entries > 0
-    }
-
     /// What is missing if the listing ends before this page.
     pub fn deficit(&self) -> Option<String> {
         let Some(total) = self.total.filter(|total| self.entries < *total) else {

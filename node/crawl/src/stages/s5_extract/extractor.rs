@@ -180,11 +180,7 @@ impl Extractor {
     }
 
     /// Counts an output that is going to be recorded.
-    pub(crate) fn count(&self, plan: &Plan<'_>, output: &Output) {
-        // The empty page that ends a listing may be the only one of this run.
-        if let Some(paging) = plan.request().paging.as_ref().filter(|paging| paging.has_entries()) {
-            self.watch.stats.rule_health().confirm_rule(paging.rule());
-        }
+    pub(crate) fn count(&self, output: &Output) {
         if !output.rest.notes.is_empty() {
             self.watch.stats.error("extraction");
         }
