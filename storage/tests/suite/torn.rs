@@ -115,6 +115,29 @@ proptest! {
 }
 
 #[test]
+fn an_invalid_first_fragment_is_torn_only_if_the_rest_of_its_record_is_missing() {
+    const BLOCK: usize = 32 << 10;
+    let losses: [Option<fn(&mut Vec<u8>)>; 3] =
+        [Some(|bytes| bytes.truncate(BLOCK)), Some(|bytes| bytes[BLOCK..BLOCK + SECTOR].fill(0)), None];
+    for loss in losses {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path()).unwrap();
+        write(&engine, 0, BLOCK - 1_000, Durability::Synced);
+        write(&engine, 1, 5_000, Durability::Buffered);
+        drop(engine);
+        let log = log(dir.path());
+        flip(&log, BLOCK - 100);
+        match loss {
+            Some(loss) => {
+                edit(&log, loss);
+                assert_eq!(rows(&open(dir.path()).unwrap()), 1);
+            }
+            None => _ = assert_refused(dir.path(), &log),
+        }
+    }
+}
+
+#[test]
 fn damage_to_acknowledged_writes_is_no_torn_tail() {
     let faults: [fn(&Path); 5] = [
         |log| edit(log, |bytes| bytes[4_096..8_192].fill(0)),

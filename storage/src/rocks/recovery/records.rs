@@ -51,7 +51,12 @@ pub(super) fn scan(mut file: impl Read, mut visit: impl FnMut(Record<'_>)) -> io
     let mut intact_bytes = 0;
     let mut head = Vec::with_capacity(HEAD);
     let mut end = End::Clean;
+    // Whether the first invalid fragment is continued in the next block. If that part is missing, the record was never synced.
+    let mut is_continued = false;
     while (&mut file).take(BLOCK as u64).read_to_end(&mut block)? > 0 {
+        if std::mem::take(&mut is_continued) && block.iter().take(SECTOR).all(|byte| *byte == 0) {
+            end = End::Torn(intact_bytes);
+        }
         let mut at = 0;
         while at + HEADER <= block.len() {
             let Some(Fragment { kind, body }) = fragment(&block[at..]) else {
@@ -61,6 +66,7 @@ pub(super) fn scan(mut file: impl Read, mut visit: impl FnMut(Record<'_>)) -> io
                     } else {
                         End::Damaged(intact_bytes)
                     };
+                    is_continued = block[at + HEADER - 1] == FIRST && fragment_end(&block, at) == BLOCK;
                 }
                 at += 1;
                 continue;
@@ -82,7 +88,7 @@ pub(super) fn scan(mut file: impl Read, mut visit: impl FnMut(Record<'_>)) -> io
         block_start += block.len() as u64;
         block.clear();
     }
-    if end == End::Clean && intact_bytes < block_start {
+    if is_continued || end == End::Clean && intact_bytes < block_start {
         end = End::Torn(intact_bytes);
     }
     Ok(end)
@@ -104,12 +110,17 @@ fn fragment_of_length(bytes: &[u8], length: usize) -> Option<Fragment<'_>> {
     (crc == u32::from_le_bytes([a, b, c, d])).then_some(Fragment { kind, body: &checked[1..] })
 }
 
+/// Where the fragment at `at` ends, according to its header.
+fn fragment_end(block: &[u8], at: usize) -> usize {
+    at + HEADER + usize::from(u16::from_le_bytes([block[at + 4], block[at + 5]]))
+}
+
 /// Whether an interrupted write explains the invalid fragment at `at`. What was never written reads as zeros, which is also
 /// how etcd recognises a torn entry.
 fn looks_torn(block: &[u8], at: usize) -> bool {
-    let length = usize::from(u16::from_le_bytes([block[at + 4], block[at + 5]]));
-    let end = at + HEADER + length;
+    let end = fragment_end(block, at);
     if end > block.len() {
+        let length = end - at - HEADER;
         // The checksum does not cover the length.
         let is_flipped = |bit| fragment_of_length(&block[at..], length ^ (1_usize << bit)).is_some();
         return end <= BLOCK && !(0..u16::BITS).any(is_flipped);
