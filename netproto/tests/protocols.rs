@@ -63,6 +63,31 @@ async fn http2_with_prior_knowledge() {
     assert_eq!(&fetched.body[..], b"HTTP/1.1");
 }
 
+#[tokio::test]
+async fn the_first_request_of_a_connection_is_sent_again_only_if_it_was_refused_unprocessed() {
+    for (reason, resets, is_fetched) in [
+        (h2::Reason::REFUSED_STREAM, 1, true),
+        (h2::Reason::REFUSED_STREAM, 2, false),
+        (h2::Reason::INTERNAL_ERROR, 1, false),
+    ] {
+        let server = raw(move |tcp| async move {
+            let mut connection = h2::server::handshake(tcp).await.unwrap();
+            let mut requests = 0;
+            while let Some(Ok((_, mut respond))) = connection.accept().await {
+                requests += 1;
+                if requests <= resets {
+                    respond.send_reset(reason);
+                } else {
+                    respond.send_response(http::Response::new(()), true).unwrap();
+                }
+            }
+        })
+        .await;
+        let fetcher = Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }).unwrap();
+        assert_eq!(fetcher.fetch(get(&server.url("/"))).await.is_ok(), is_fetched, "{reason} {resets}");
+    }
+}
+
 async fn join_all<F: Future + Send + 'static>(futures: impl Iterator<Item = F>) -> Vec<F::Output>
 where
     F::Output: Send,

@@ -176,6 +176,18 @@ pub(super) fn classify(error: &reqwest::Error, phase: Phase, via_proxy: bool) ->
     (kind, innermost)
 }
 
+/// Whether an HTTP/2 server has refused the request unprocessed (RFC 9113 8.7), as it does with the streams that exceed a limit
+/// which the client did not know yet.
+pub(super) fn is_refused_stream(error: &reqwest::Error) -> bool {
+    let mut is_refused = false;
+    walk(error, &mut |error| {
+        if let Some(error) = error.downcast_ref::<h2::Error>() {
+            is_refused |= error.is_remote() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
+        }
+    });
+    is_refused
+}
+
 /// Visits an error and its causes, including those wrapped in an I/O error.
 pub(super) fn walk(error: &(dyn StdError + 'static), visit: &mut dyn FnMut(&(dyn StdError + 'static))) {
     // Guards against cycles. No library in use builds a chain this deep.

@@ -23,7 +23,7 @@ use super::http3::{Http3, Route};
 use super::intermediates::{self, Intermediates};
 use super::names::{Names, Resolve};
 use super::overflow::{Diversion, Overflow};
-use super::phase::{Phase, Progress};
+use super::phase::Progress;
 use super::read::{Chunks, LARGE_BODIES, LargeBodyPermit, read_body};
 use super::send::Sending;
 use super::timings::Timings;
@@ -302,10 +302,7 @@ impl Fetcher {
         let mut sleep = pin!(sleep_until(started + deadlines.first_byte.min(deadlines.total)));
         let mut progress = Progress::new(started + spent);
         let mut head = sending.head(&progress, sleep.as_mut()).await;
-        if matches!(head, Err((FailureKind::Reset, _)))
-            && !progress.opened()
-            && progress.phase().0 == Phase::Waiting
-        {
+        if matches!(head, Err((FailureKind::Reset, _))) && progress.may_resend() {
             progress = Progress::new(Instant::now());
             head = sending.head(&progress, sleep.as_mut()).await;
         }

@@ -53,6 +53,8 @@ struct State {
     tls: Option<Duration>,
     /// The connection that carries the request was opened for it.
     opened: bool,
+    /// The server has said that it did not process the request.
+    unprocessed: bool,
     queued: Option<Duration>,
     failover: Failover,
     missing_issuer: Option<Url>,
@@ -87,6 +89,7 @@ impl Progress {
             connect: None,
             tls: None,
             opened: false,
+            unprocessed: false,
             queued: None,
             failover: Failover::default(),
             missing_issuer: None,
@@ -114,6 +117,17 @@ impl Progress {
         let mut state = self.state();
         state.enter(Phase::Waiting);
         state.opened = true;
+    }
+
+    /// Notes that the server has refused the request without processing it.
+    pub(super) fn set_unprocessed(&self) {
+        self.state().unprocessed = true;
+    }
+
+    /// Whether a request that was reset deserves another try: it was not processed, or its connection may have been stale.
+    pub(super) fn may_resend(&self) -> bool {
+        let state = self.state();
+        state.phase == Phase::Waiting && (state.unprocessed || !state.opened)
     }
 
     /// Why the server's certificate was rejected.
@@ -145,11 +159,6 @@ impl Progress {
     /// The URL of the certificate that the server's chain lacked.
     pub(super) fn missing_issuer(&self) -> Option<Url> {
         self.state().missing_issuer.clone()
-    }
-
-    /// Whether this exchange opened its connection.
-    pub(super) fn opened(&self) -> bool {
-        self.state().opened
     }
 
     /// The timings up to now, of an exchange that began at `started`.

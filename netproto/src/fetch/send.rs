@@ -10,7 +10,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::deadline::{earliest, within};
 use super::exchange::{Outgoing, Request};
-use super::failure::{FailureKind, PROXY_AUTH_REQUIRED, classify};
+use super::failure::{FailureKind, PROXY_AUTH_REQUIRED, classify, is_refused_stream};
 use super::names::Names;
 use super::phase::{Phase, Progress};
 use super::written;
@@ -102,6 +102,9 @@ impl Sending<'_> {
             .await
             .map_err(|kind| (kind, format!("{} took too long", name_of(progress.phase().0))))?;
         answered.map_err(|error| {
+            if is_refused_stream(&error) {
+                progress.set_unprocessed();
+            }
             let (phase, _) = progress.phase();
             classify(&error, phase, self.via_proxy)
         })
