@@ -6,7 +6,7 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from render.harness import LOCAL, Child, Gate, Server, html
+from render.harness import LOCAL, NOT_FOUND, Child, Gate, Server, html
 from results.harness import Cluster
 from tables.harness import HITS, PAGED, Spider, hits, listing
 
@@ -14,7 +14,8 @@ LIST = {"name": "list", "match": {"url": "/$"}, "follow": {"css": "a", "rule": "
 UNUSED = {"name": "unused", "match": {"url": "/nowhere"}, "follow": {"css": "a"}}
 BROKEN = {"name": "broken", "match": {"url": "/$"}, "fields": {"title": {"css": "h9"}}}
 CURSOR = {**HITS, "follow": {"json": "$.next", "param": "after"}}
-UNKEYED_CURSOR = {name: value for name, value in CURSOR.items() if name != "key"}
+UNKEYED = {name: value for name, value in HITS.items() if name != "key"}
+UNKEYED_CURSOR = {**UNKEYED, "follow": CURSOR["follow"]}
 
 
 def shop():
@@ -38,9 +39,21 @@ def test_a_run_that_gets_only_the_empty_last_page_does_not_blame_the_rule():
     assert len(spider.items()) == 10 and not complaints(stderr)
 
 
-def test_a_resumed_crawl_blames_only_the_rules_without_any_result():
+def test_an_interrupted_crawl_blames_no_rule():
+    site = shop()
+    gate = site.routes["/3"] = Gate(hits([3]))
+    child = Spider(site.url(), LIST, HITS, UNUSED).start("--per-host", 1)
+    child.wait_for("a product", lambda: gate.arrivals)
+    child.process.terminate()
+    gate.opened.set()
+    assert not complaints(child.finish(143).stderr)
+
+
+@pytest.mark.parametrize("edit", ["", "\n# A new version.\n"])
+def test_a_resumed_crawl_blames_only_the_rules_without_any_result(edit):
     spider = Spider(shop().url(), LIST, HITS, UNUSED, BROKEN)
     spider.run("--max-pages", "3")
+    spider.file.write_text(spider.file.read_text() + edit)
     stderr = spider.run("--max-pages", "50").stderr
     assert len(spider.items()) == 20
     assert complaints(stderr) == ["rule `broken` has produced no item", "rule `unused` has matched no page"]
@@ -57,10 +70,7 @@ def test_a_node_does_not_blame_a_rule_whose_pages_others_have_fetched():
     assert complaints("".join(node.child.stderr for node in cluster.nodes)) == ["rule `unused` has matched no page"]
 
 
-@pytest.mark.parametrize(
-    ("rule", "changes", "duplicates"), [(UNKEYED_CURSOR, True, 3), (CURSOR, True, 0), (UNKEYED_CURSOR, False, 0)]
-)
-def test_a_job_reports_a_listing_that_a_crash_has_forked(rule, changes, duplicates):
+def crash_in_a_listing(changes, *rules):
     nonces, gate = count(), Gate(None)
 
     def answer(request):
@@ -69,11 +79,16 @@ def test_a_job_reports_a_listing_that_a_crash_has_forked(rule, changes, duplicat
             gate(request)
         return hits([position], next=f"{position + 1}-{next(nonces) * changes}" if position < 5 else None)
 
-    site = Server({"/": answer})
+    site = Server({"/": answer}, default=lambda it: NOT_FOUND if it.path == "/robots.txt" else hits([7]))
     cluster = Cluster(1)
     [node] = cluster.nodes
-    submit(cluster, site.url(), rule)
-    node.child.wait_for("two records", lambda: gate.arrivals and sum(it.read_text().count("\n") for it in node.files()) == 2)
+    submit(cluster, site.url(), *rules)
+
+    def has_all_other_records():
+        records = sum(path.read_text().count("\n") for path in node.files())
+        return gate.arrivals and records == 2 * len(rules)
+
+    node.child.wait_for("the first records", has_all_other_records)
 
     # The node dies at the record of the third page, whose next page is queued by then.
     segment = max(node.data.glob("jobs/*/spool/0*"))
@@ -83,7 +98,22 @@ def test_a_job_reports_a_listing_that_a_crash_has_forked(rule, changes, duplicat
     gate.opened.set()
     node.child.finish(-9)
     node.restart()
+    return cluster
 
+
+@pytest.mark.parametrize(
+    ("rule", "changes", "duplicates"), [(UNKEYED_CURSOR, True, 3), (CURSOR, True, 0), (UNKEYED_CURSOR, False, 0)]
+)
+def test_a_job_reports_a_listing_that_a_crash_has_forked(rule, changes, duplicates):
+    cluster = crash_in_a_listing(changes, rule)
     job = cluster.json("job", "wait", "shop")
     assert len(cluster.export().items()) == 6 + duplicates
     assert [(it["kind"], it["count"]) for it in job["shortfalls"]] == ([("items_duplicated", 3)] if duplicates else [])
+
+
+def test_a_job_warns_of_a_forked_listing_whose_items_are_behind_links():
+    listed = {**UNKEYED_CURSOR, "name": "list", "emit": False}
+    listed["follow"] = [listed["follow"], {"url": "/{{ id }}", "rule": "product"}]
+    cluster = crash_in_a_listing(True, listed, UNKEYED)
+    assert not cluster.json("job", "wait", "shop")["shortfalls"]
+    assert "if its links differ in every response, rule `product` has duplicate" in cluster.nodes[0].child.stderr

@@ -428,7 +428,7 @@ async fn work_on(
             never = restart => match never {},
             never = supervisor.run() => match never {},
         };
-        extractor.report();
+        extractor.report(end.as_ref().is_ok_and(|end| *end != End::Stopped));
         end
     };
     // Even after a failure, deliver the accepted records and close the files.

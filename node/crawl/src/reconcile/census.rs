@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use dolomedes_items::RuleVersion;
+use dolomedes_items::{RuleVersion, Symptom};
 use dolomedes_raft::command::{
     inventory::{Attempt, Coverage, History, Losses, Reach},
     reconcile::{PageEntry, Status},
     rounds::Fingerprint,
     shortfalls::Account,
 };
+use dolomedes_rules::Profile;
 use prost::Message as _;
 
 use super::{drift::Counts, reach::Root};
@@ -160,6 +161,8 @@ pub(super) struct Census {
     /// By rule, the items without a key that this pass has found on pages that nothing leads to. In a cluster, an attempt
     /// that is lost leaves such pages behind if it has queued its requests.
     pub orphaned: BTreeMap<String, u64>,
+    /// Whether any such page has made requests.
+    pub has_orphans: bool,
     /// Whether a page that makes requests has needed a further attempt in this pass.
     pub has_retried_parent: bool,
     /// Those whose records are all lost.
@@ -168,6 +171,10 @@ pub(super) struct Census {
     pub has_chains: bool,
     pub keeps_pages: bool,
     pub has_ended: bool,
+    /// The rules that have matched a page under any version of the rule file, and whether they have found an item.
+    matched: BTreeMap<String, bool>,
+    /// Whether a page may have results that no inventory has.
+    lacks_inventory: bool,
     follows_only: bool,
     diversions: Vec<Diversion>,
     targets: HashMap<u64, u64>,
@@ -216,6 +223,7 @@ impl Census {
             is_built: false,
         };
         let Some(stock) = Stock::take(&mut entry) else {
+            self.lacks_inventory |= !entry.is_dependent;
             // While the crawl goes on, some request is always waiting for its first visit.
             self.doubts.is_outdated |= is_reached && (self.has_ended || !entry.is_dependent);
             return self.pages.extend((self.keeps_pages && root.is_some()).then_some(page));
@@ -270,7 +278,23 @@ impl Census {
         self.pages.extend(self.keeps_pages.then_some(page));
     }
 
+    /// How a rule has had no result in the whole job, if that is certain. A function need not be called, and may only make requests.
+    pub(super) fn symptom(&self, rule: &Profile) -> Option<Symptom> {
+        // A page that has failed is a shortfall already.
+        let has_failures = self.doubts.listing.is_some() || self.doubts.new_page.is_some();
+        if !self.has_ended || self.lacks_inventory || has_failures || rule.calls {
+            return None;
+        }
+        let expects_items = !rule.fields.is_empty() && rule.bounds.min_items != Some(0);
+        match self.matched.get(&rule.name) {
+            None => Some(Symptom::NoPage),
+            Some(false) if expects_items => Some(Symptom::NoItem),
+            Some(_) => None,
+        }
+    }
+
     fn add_orphan(&mut self, contents: &Contents) {
+        self.has_orphans |= contents.leads_on;
         for rule in &contents.rules {
             if rule.items > 0 && rule.keys.is_empty() && !contents.lacks_ids {
                 *self.orphaned.entry(rule.name.clone()).or_default() += rule.items;
@@ -306,6 +330,9 @@ impl Census {
             }
         }
         let counted = stock.earlier.as_ref().filter(|_| stock.is_hidden()).unwrap_or(&stock.latest);
+        for rule in &counted.rules {
+            *self.matched.entry(rule.name.clone()).or_default() |= rule.items > 0 || rule.left_out > 0;
+        }
         if counted.rules_version == rules.id && (is_reached || !self.follows_only) {
             for rule in &counted.rules {
                 self.counts.entry(rule.name.clone()).or_default().add(rule);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use dolomedes_items::Symptom;
 use dolomedes_raft::command::shortfalls::Account;
 use dolomedes_rules::{MAX_COUNTED_FIELDS, Profile};
 
@@ -79,22 +78,6 @@ impl Counts {
 
     pub(super) fn is_empty(&self) -> bool {
         self.items == 0
-    }
-
-    /// How the rule has had no result, if it has had none. A function need not be called, and may only make requests.
-    pub(super) fn symptom(&self, rule: &Profile) -> Option<Symptom> {
-        if rule.calls {
-            None
-        } else if self.pages == 0 {
-            Some(Symptom::NoPage)
-        } else if !rule.fields.is_empty()
-            && self.items + self.left_out == 0
-            && rule.bounds.min_items != Some(0)
-        {
-            Some(Symptom::NoItem)
-        } else {
-            None
-        }
     }
 
     /// Whether the rule is meant to have items. A function may only make requests.

@@ -377,13 +377,8 @@ impl Pass<'_> {
 
     /// A single run cannot tell, because other nodes or earlier runs may have had the rule's pages.
     fn warn_of_rules_without_results(&self, census: &Census) {
-        let doubts = &census.doubts;
-        // A page that has failed is a shortfall already.
-        if !census.has_ended || doubts.is_outdated || doubts.listing.is_some() || doubts.new_page.is_some() {
-            return;
-        }
         for rule in &self.rules.profiles {
-            if let Some(symptom) = census.counts.get(&rule.name).and_then(|counts| counts.symptom(rule)) {
+            if let Some(symptom) = census.symptom(rule) {
                 self.own.reporter.warn("rules", symptom.describe(&rule.name));
             }
         }
@@ -404,6 +399,21 @@ impl Pass<'_> {
                 "{count} items of rule `{name}` may be duplicates, because a page was fetched again after a crash and led to other requests, such as a new cursor"
             );
             census.shortfalls.add(*count, Kind::Duplicated.at("", &cause));
+        }
+        // The pages behind plain links are fetched once for each URL, so they are duplicates only on some sites.
+        for rule in &self.rules.profiles {
+            let has_items = census.counts.get(&rule.name).is_some_and(|counts| !counts.is_empty());
+            if census.has_orphans
+                && has_items
+                && rule.key.is_empty()
+                && !census.orphaned.contains_key(&rule.name)
+            {
+                let text = format!(
+                    "a part of a listing was read twice after a crash; if its links differ in every response, rule `{}` has duplicate items, which a `key` would drop",
+                    rule.name
+                );
+                self.own.reporter.warn("items", text);
+            }
         }
     }
 

@@ -344,4 +344,10 @@ pub struct Pass {
     /// The key suffix of the last scanned row.
     #[prost(bytes = "vec", optional, tag = "4")]
     pub(crate) last: Option<Vec<u8>>,
+    /// Whether it withdraws the ready dependent messages of earlier rounds. Without `refresh`, it does nothing else.
+    #[prost(bool, tag = "5")]
+    pub(crate) withdraws_leftovers: bool,
+    /// Whether that applies only to the keys that have used up their own budget. The others are just slow.
+    #[prost(bool, tag = "6")]
+    pub(crate) only_exhausted: bool,
 }

@@ -135,6 +135,13 @@ impl KeyContext<'_, '_> {
 
     /// Deletes a message unless it is leased. Returns whether it was deleted.
     pub(super) fn purge_ready(&mut self, row: Vec<u8>) -> Result<bool> {
+        let is_taken = self.take_ready(row)?;
+        self.queue.counters.purged += u64::from(is_taken);
+        Ok(is_taken)
+    }
+
+    /// Takes a message out of its table and its counts, unless it is leased. Returns whether it did.
+    pub(super) fn take_ready(&mut self, row: Vec<u8>) -> Result<bool> {
         let id = tail_id(&row)?;
         if self.key.leased > 0 && self.leased()?.0.contains_key(&id) {
             return Ok(false);
@@ -142,7 +149,6 @@ impl KeyContext<'_, '_> {
         self.rows.delete(Family::State, row);
         take(&mut self.key.ready, 1, "ready messages of a key")?;
         let counters = &mut self.queue.counters;
-        counters.purged += 1;
         if self.key.exhausted {
             take(&mut counters.dead, 1, "dead letters of exhausted keys")?;
             return Ok(true);

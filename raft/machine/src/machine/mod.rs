@@ -16,6 +16,7 @@ mod idempotent;
 mod item_keys;
 mod key_context;
 mod lease;
+mod leftovers;
 pub mod limits;
 mod lock;
 mod outbox;

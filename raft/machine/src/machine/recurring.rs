@@ -342,13 +342,19 @@ impl ApplyContext<'_, '_> {
             return Ok(false);
         }
         take(&mut self.existing(id)?.counters.accepted, 1, "accepted messages")?;
+        self.untrack(id, fingerprint, row)?;
+        Ok(true)
+    }
+
+    /// Deletes the rows under the fingerprint of a message that no longer exists.
+    pub(super) fn untrack(&mut self, id: QueueId, fingerprint: u128, row: &Tracked) -> Result<()> {
         self.clear_shortfalls(id, fingerprint, row)?;
         self.store.rows.delete(Family::State, self.tables.tracked(id, fingerprint));
         if self.existing(id)?.backlog().is_some() {
             self.store.rows.delete(Family::State, self.tables.inventory(id, fingerprint));
         }
         self.store.rows.delete(Family::Seen, self.tables.seen(id, fingerprint));
-        Ok(true)
+        Ok(())
     }
 
     /// Deletes a message that has ended and has no row of its own.

@@ -16,8 +16,15 @@ use crate::command::{
 
 /// How many rows one scan brings into memory.
 const PAGE: usize = 256;
+
 /// The tables of a pass, in order.
-const PASSED: [Table; 3] = [Table::Delayed, Table::Done, Table::Dead];
+fn tables_of(pass: &Pass) -> &'static [Table] {
+    match (pass.withdraws_leftovers, pass.refresh) {
+        (false, _) => &[Table::Delayed, Table::Done, Table::Dead],
+        (true, true) => &[Table::Delayed, Table::Message, Table::Done, Table::Dead],
+        (true, false) => &[Table::Message],
+    }
+}
 
 fn invalid(why: &str) -> Result<Reply> {
     Ok(Reply::Refused(Refusal::Invalid(why.to_owned())))
@@ -26,11 +33,22 @@ fn invalid(why: &str) -> Result<Reply> {
 /// Gives the queue and its keys their full budgets again.
 pub(super) fn begin_round(queue: &mut Queue, now: LogTime) {
     queue.head.iter_mut().for_each(|head| head.revise());
-    let was_cut_short = queue.is_at_budget() || queue.exhausted > 0;
+    let is_at_budget = queue.is_at_budget();
+    let was_cut_short = is_at_budget || queue.exhausted > 0;
+    let can_withdraw = queue.can_withdraw_leftovers();
     let Some(rounds) = &mut queue.rounds else { return };
     if let Some(schedule) = rounds.schedule.filter(|_| was_cut_short) {
         // Otherwise the messages that were left over would use up the budget just before the others come due.
         rounds.horizon = now.saturating_add(schedule.min_ms / 2);
+        // With a range of intervals, the message that has put a leftover may not be due in this round.
+        if can_withdraw && schedule.min_ms == schedule.max_ms && rounds.pass.is_none() {
+            rounds.pass = Some(Pass {
+                withdraws_leftovers: true,
+                only_exhausted: !is_at_budget,
+                began: now,
+                ..Pass::default()
+            });
+        }
     }
     rounds.round = rounds.round.saturating_add(1);
     (rounds.began, rounds.units_before, rounds.bytes_before) =
@@ -65,6 +83,7 @@ impl ApplyContext<'_, '_> {
         queue.head.iter_mut().for_each(|head| head.revise());
         let counters = queue.head.as_ref().map_or(queue.counters, |head| head.counters());
         let has_ended = counters.done > 0 || counters.dead > 0;
+        let withdraws_leftovers = set.refresh && queue.can_withdraw_leftovers();
         let replaces = queue.rounds.is_none() && set.replace_ended && has_ended;
         let rounds = queue.rounds.get_or_insert_with(|| Rounds {
             to_replace: replaces.then_some(queue.counters.done),
@@ -78,7 +97,8 @@ impl ApplyContext<'_, '_> {
         if set.refresh || rescheduled {
             let refresh = set.refresh || rounds.pass.as_ref().is_some_and(|pass| pass.refresh);
             let has_work = refresh || set.schedule.is_some();
-            rounds.pass = has_work.then(|| Pass { refresh, began: now, ..Pass::default() });
+            rounds.pass =
+                has_work.then(|| Pass { refresh, withdraws_leftovers, began: now, ..Pass::default() });
         }
         rounds.refreshes = rounds.refreshes.saturating_add(set.refresh.into());
         // A new schedule can make messages due at once, and their dependents run only once per round.
@@ -175,7 +195,7 @@ impl ApplyContext<'_, '_> {
             return Ok(());
         };
         while *steps > 0
-            && let Some(&table) = PASSED.get(pass.tables as usize)
+            && let Some(&table) = tables_of(&pass).get(pass.tables as usize)
         {
             let (first, to) = match table {
                 Table::Done => self.tables.times(table, id, 0, pass.began),
@@ -188,11 +208,11 @@ impl ApplyContext<'_, '_> {
             pass.last = found.last().filter(|_| found.len() == limit).map(|(row, _)| tail(row).to_vec());
             pass.tables += u32::from(pass.last.is_none());
             for (row, value) in found {
-                self.pass_row(id, table, pass.refresh, row, value)?;
+                self.pass_row(id, table, &pass, row, value)?;
             }
         }
         if let Some(rounds) = &mut self.existing(id)?.rounds {
-            rounds.pass = ((pass.tables as usize) < PASSED.len()).then_some(pass);
+            rounds.pass = ((pass.tables as usize) < tables_of(&pass).len()).then_some(pass);
         }
         Ok(())
     }
@@ -201,13 +221,14 @@ impl ApplyContext<'_, '_> {
         &mut self,
         id: QueueId,
         table: Table,
-        refresh: bool,
+        pass: &Pass,
         row: Vec<u8>,
         value: Vec<u8>,
     ) -> Result<()> {
         let mut parts = parts(&row);
         parts.u64()?;
         let (at, payload) = match table {
+            Table::Message => return self.withdraw_leftover(id, pass, row, Stored::decode(value)?),
             Table::Done => (parts.u64()?, Done::decode(value)?.message.payload),
             Table::Dead => (0, Dead::decode(value)?.message.payload),
             _ => {
@@ -226,7 +247,7 @@ impl ApplyContext<'_, '_> {
         match fingerprint.zip(tracked) {
             None if drops => return self.delete_ended(id, message, at),
             Some((_, tracked)) if tracked.dependent => return Ok(()),
-            Some((fingerprint, mut tracked)) if !refresh || tracked.round >= round => {
+            Some((fingerprint, mut tracked)) if !pass.refresh || tracked.round >= round => {
                 let interval_ms = tracked.interval_ms;
                 self.set_due(id, fingerprint, &mut tracked, interval_ms)?;
                 self.track(id, fingerprint, &tracked);

@@ -203,9 +203,13 @@ impl Extractor {
         }
     }
 
-    /// Reports the health of the rules at the end of a run.
-    pub(crate) fn report(&self) {
-        let (health, now) = (self.watch.stats.rule_health(), self.clock.now_ms());
+    /// Reports the health of the rules at the end of a run. `has_ended`: it was not interrupted.
+    pub(crate) fn report(&self, has_ended: bool) {
+        let mut health = self.watch.stats.rule_health();
+        let now = self.clock.now_ms();
+        if !has_ended {
+            health.set_partial();
+        }
         health
             .counts()
             .iter()
