@@ -117,7 +117,8 @@ proptest! {
 #[test]
 fn an_invalid_first_fragment_is_torn_only_if_the_rest_of_its_record_is_missing() {
     const BLOCK: usize = 32 << 10;
-    let losses: [Option<fn(&mut Vec<u8>)>; 3] =
+    type Loss = fn(&mut Vec<u8>);
+    let losses: [Option<Loss>; 3] =
         [Some(|bytes| bytes.truncate(BLOCK)), Some(|bytes| bytes[BLOCK..BLOCK + SECTOR].fill(0)), None];
     for loss in losses {
         let dir = tempfile::tempdir().unwrap();
