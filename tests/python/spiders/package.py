@@ -142,7 +142,9 @@ def test_a_worker_that_hangs_dies_or_prints_costs_an_attempt(tmp_path):
 def test_no_process_outlives_the_script(number):
     site = shop()
     Path("spider.py").write_text(f"""
-import dolomedes, pathlib, re, subprocess
+import dolomedes, pathlib, re, signal, subprocess
+# The tests may run in the background, where SIGINT is ignored.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 def parse(page):
     subprocess.Popen(["sleep", "600"])
     pathlib.Path("busy").touch()
