@@ -151,7 +151,9 @@ fn a_cluster_that_is_in_use_can_be_drilled() {
     let owner = tempfile::tempdir().unwrap();
     for place in 0..3 {
         let id = cluster.nodes[place].id;
-        fs::write(owner.path().join(format!("pid.{id}")), cluster.process(place).id().to_string()).unwrap();
+        // Without the newline, `cat pid.*` would join two numbers.
+        let pid = format!("{}\n", cluster.process(place).id());
+        fs::write(owner.path().join(format!("pid.{id}")), pid).unwrap();
         std::os::unix::fs::symlink(cluster.nodes[place].dir(), owner.path().join(format!("data.{id}")))
             .unwrap();
     }
