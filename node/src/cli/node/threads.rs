@@ -14,6 +14,9 @@ pub(super) const NICENESS: i32 = 10;
 const CORES_PER_PEER_THREAD: usize = 4;
 const MAX_PEER_THREADS: usize = 8;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// tokio wakes its idle blocking threads in turn, so a pool shrinks only to the number of tasks that arrive within this time.
+/// With the default of 10 seconds, a node with little work keeps every thread of its largest burst.
+const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Runs `node` on the main thread. The tasks that it spawns have low priority, unless it spawns them on the handle that it gets.
 pub(super) fn run<T>(node: impl AsyncFnOnce(Handle) -> anyhow::Result<T>) -> anyhow::Result<T> {
@@ -34,5 +37,5 @@ pub(super) fn run<T>(node: impl AsyncFnOnce(Handle) -> anyhow::Result<T>) -> any
 }
 
 fn build(builder: &mut Builder) -> anyhow::Result<Runtime> {
-    builder.enable_all().build().context("cannot start the runtime")
+    builder.thread_keep_alive(IDLE_THREAD_TIMEOUT).enable_all().build().context("cannot start the runtime")
 }
