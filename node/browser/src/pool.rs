@@ -32,6 +32,8 @@ const MEMORY_PER_BROWSER: u64 = 1 << 30;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long [`Pool::failure`] believes a failed start before it tries again.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// How long the programs before the one that started are passed over. Their failure may have been an accident or an upgrade.
+const FALLBACK_TIME: Duration = Duration::from_secs(300);
 
 /// Starts browsers when pages need them. Clones share them.
 #[derive(Clone)]
@@ -48,8 +50,20 @@ struct Shared {
 }
 
 enum LastStart {
-    Succeeded(PathBuf),
+    Succeeded { program: PathBuf, chosen_at: Instant },
     Failed { error: String, retry_at: Instant },
+}
+
+impl LastStart {
+    /// The program to try first, whatever the order of preference.
+    fn choice(&self, now: Instant) -> Option<PathBuf> {
+        match self {
+            Self::Succeeded { program, chosen_at } if now < *chosen_at + FALLBACK_TIME => {
+                Some(program.clone())
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Shared {
@@ -166,21 +180,19 @@ impl Pool {
         Ok(browser)
     }
 
-    /// Starts the first program that works, beginning with the one that worked last. A name on `PATH` may be only a stub, such as
-    /// Ubuntu's for its snap.
+    /// Starts the first program that works. A name on `PATH` may be only a stub, such as Ubuntu's for its snap.
     async fn start(&self) -> Result<Browser, Error> {
         let mut programs = self.programs().map_err(|error| Error::Start(error.to_string()))?;
-        if let Some(LastStart::Succeeded(last)) = &*self.0.last_start() {
-            programs.sort_by_key(|program| program != last);
-        }
+        let choice = self.0.last_start().as_ref().and_then(|last| last.choice(Instant::now()));
+        programs.sort_by_key(|program| Some(program) != choice.as_ref());
         let mut causes = Vec::new();
         for program in programs {
             match Browser::start(&program).await {
                 Ok(browser) => {
-                    for cause in causes {
-                        tracing::warn!("using `{}`, because {cause}", program.display());
+                    // Renewing the choice would keep a fallback for ever.
+                    if Some(&program) != choice.as_ref() {
+                        self.choose(program, &causes);
                     }
-                    *self.0.last_start() = Some(LastStart::Succeeded(program));
                     return Ok(browser);
                 }
                 Err(Error::Start(cause)) => causes.push(cause),
@@ -191,6 +203,17 @@ impl Pool {
         *self.0.last_start() =
             Some(LastStart::Failed { error: error.to_string(), retry_at: Instant::now() + RETRY_DELAY });
         Err(error)
+    }
+
+    /// Remembers the program that has started. Says why the ones before it did not, unless it was in use already.
+    fn choose(&self, program: PathBuf, causes: &[String]) {
+        let mut last_start = self.0.last_start();
+        if !matches!(&*last_start, Some(LastStart::Succeeded { program: last, .. }) if *last == program) {
+            for cause in causes {
+                tracing::warn!("using `{}`, because {cause}", program.display());
+            }
+        }
+        *last_start = Some(LastStart::Succeeded { program, chosen_at: Instant::now() });
     }
 
     fn put(&self, browser: Browser) {
@@ -239,4 +262,17 @@ fn default_size() -> usize {
 /// The number on the first line that starts with `label`.
 pub(crate) fn number_after(text: &str, label: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fallback_is_tried_first_only_for_a_while() {
+        let chosen_at = Instant::now();
+        let last = LastStart::Succeeded { program: "chromium".into(), chosen_at };
+        assert_eq!(last.choice(chosen_at + FALLBACK_TIME / 2), Some("chromium".into()));
+        assert_eq!(last.choice(chosen_at + FALLBACK_TIME), None);
+    }
 }

@@ -1,7 +1,9 @@
 """Checks the options, rule keys and output of JavaScript rendering."""
 
 import json
+import os
 import re
+import shutil
 import struct
 from collections.abc import Callable
 
@@ -497,6 +499,20 @@ def test_missing_browser() -> None:
         Child(*without_path, "crawl", *Crawl(site.url(), "--render", "auto").arguments),
     ]:
         assert "chromium-headless-shell" in child.finish(2).stderr, child.stderr
+
+
+def test_a_crawl_says_why_it_uses_another_browser() -> None:
+    path = temporary_directory()
+    real = f'PATH=/usr/bin:/bin exec {shutil.which("chromium-headless-shell")} "$@"'
+    for name, script in [("chromium-headless-shell", "echo 'out of order' >&2; exit 1"), ("chromium", real)]:
+        (path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (path / name).chmod(0o755)
+    site = Server({"/": app("show('From a script')")})
+    result = Crawl(site.url(), *ALWAYS)
+    stderr = Child("env", f"PATH={path}", binary(), "crawl", *result.arguments).finish().stderr
+    result.record(site.url()).shows("From a script")
+    equal(stderr.count("out of order"), 1)
+    equal("the browser has no sandbox" in stderr, os.geteuid() == 0)
     Child(*without_path, "crawl", *Crawl(site.url()).arguments).finish()
 
 
