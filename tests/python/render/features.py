@@ -499,6 +499,7 @@ def test_missing_browser() -> None:
         Child(*without_path, "crawl", *Crawl(site.url(), "--render", "auto").arguments),
     ]:
         assert "chromium-headless-shell" in child.finish(2).stderr, child.stderr
+    Child(*without_path, "crawl", *Crawl(site.url()).arguments).finish()
 
 
 def test_a_crawl_says_why_it_uses_another_browser() -> None:
@@ -513,7 +514,6 @@ def test_a_crawl_says_why_it_uses_another_browser() -> None:
     result.record(site.url()).shows("From a script")
     equal(stderr.count("out of order"), 1)
     equal("the browser has no sandbox" in stderr, os.geteuid() == 0)
-    Child(*without_path, "crawl", *Crawl(site.url()).arguments).finish()
 
 
 def start_node(*options: str) -> tuple[Child, str]:
