@@ -189,10 +189,7 @@ impl Pool {
         for program in programs {
             match Browser::start(&program).await {
                 Ok(browser) => {
-                    // Renewing the choice would keep a fallback for ever.
-                    if Some(&program) != choice.as_ref() {
-                        self.choose(program, &causes);
-                    }
+                    self.choose(program, &causes);
                     return Ok(browser);
                 }
                 Err(Error::Start(cause)) => causes.push(cause),
@@ -207,13 +204,18 @@ impl Pool {
 
     /// Remembers the program that has started. Says why the ones before it did not, unless it was in use already.
     fn choose(&self, program: PathBuf, causes: &[String]) {
+        let now = Instant::now();
         let mut last_start = self.0.last_start();
+        // Renewing the choice would keep a fallback for ever.
+        if last_start.as_ref().and_then(|last| last.choice(now)).as_ref() == Some(&program) {
+            return;
+        }
         if !matches!(&*last_start, Some(LastStart::Succeeded { program: last, .. }) if *last == program) {
             for cause in causes {
                 tracing::warn!("using `{}`, because {cause}", program.display());
             }
         }
-        *last_start = Some(LastStart::Succeeded { program, chosen_at: Instant::now() });
+        *last_start = Some(LastStart::Succeeded { program, chosen_at: now });
     }
 
     fn put(&self, browser: Browser) {
@@ -274,5 +276,17 @@ mod tests {
         let last = LastStart::Succeeded { program: "chromium".into(), chosen_at };
         assert_eq!(last.choice(chosen_at + FALLBACK_TIME / 2), Some("chromium".into()));
         assert_eq!(last.choice(chosen_at + FALLBACK_TIME), None);
+    }
+
+    #[test]
+    fn a_start_ends_a_failure_but_does_not_prolong_a_choice() {
+        let pool = Pool::new(None, Some(1));
+        let choice = |now| pool.0.last_start().as_ref().and_then(|last| last.choice(now));
+        *pool.0.last_start() = Some(LastStart::Failed { error: "killed".into(), retry_at: Instant::now() });
+        pool.choose("chromium".into(), &[]);
+        let after_first = Instant::now();
+        assert_eq!(choice(after_first), Some("chromium".into()));
+        pool.choose("chromium".into(), &[]);
+        assert_eq!(choice(after_first + FALLBACK_TIME), None);
     }
 }
