@@ -164,6 +164,9 @@ fn pages_of_a_lost_node_are_refetched() {
     lab.job(&["export", "lost", "--out", &out]).expect_code(1).says(&["cluster remove"]);
     let id = lab.cluster.nodes[lost].id.to_string();
     prints(&lab.cluster.command(&["cluster", "remove", &id]).expect_code(0), "queued again");
+    // A client repeats the call when the removal changes the leader.
+    let repeated = lab.cluster.command(&["cluster", "remove", &id, "--json"]).expect_code(0);
+    assert!(repeated.number("requeued") > 0, "{}", repeated.diagnostics());
     std::fs::remove_dir_all(lab.cluster.nodes[lost].dir()).unwrap();
     lab.cluster.nodes.remove(lost);
     lab.cluster.join();

@@ -126,7 +126,7 @@ impl Copies {
                 parts.iter().map(|part| (Part::of(&part.view.id()), part.view.target().sequence)).collect();
             seen.full_at = Some(Instant::now());
         }
-        self.carry_out(&members, parts).await.map(drop)
+        self.carry_out(&members, &mut parts).await
     }
 
     /// Before `node` is removed: records that the operator has its records. The caller has the turn.
@@ -163,19 +163,28 @@ impl Copies {
         for part in &mut parts {
             part.view.stored.retain(|copy| copy.node != node);
         }
-        parts.retain(|part| part.view.record.nodes.contains(&node) || part.view.record.needs_requeue);
-        self.carry_out(&members, parts).await
+        parts.retain(|part| {
+            let record = &part.view.record;
+            record.nodes.contains(&node) || record.removed_nodes.contains(&node) || record.needs_requeue
+        });
+        self.carry_out(&members, &mut parts).await?;
+        // A removal can change the leader, whose controller then ends the parts before the client repeats its call.
+        let mut requeued = 0;
+        for part in &parts {
+            if part.view.record.removed_nodes.contains(&node) {
+                requeued += part.view.record.requeued;
+            }
+        }
+        Ok(requeued)
     }
 
-    /// A part that fails holds up no other. Returns the number of pages that are queued again.
-    async fn carry_out(&self, members: &Members, parts: Vec<Surveyed>) -> anyhow::Result<u64> {
+    /// A part that fails holds up no other.
+    async fn carry_out(&self, members: &Members, parts: &mut [Surveyed]) -> anyhow::Result<()> {
         let mut orders = BTreeMap::<u64, Vec<v1::CopyOrder>>::new();
-        let mut requeued = 0;
         let mut failure = None;
-        for mut part in parts {
-            match self.update_record(members, &mut part).await {
-                Ok(pages) => requeued += pages,
-                Err(error) => failure = Some(error),
+        for part in parts {
+            if let Err(error) = self.update_record(members, part).await {
+                failure = Some(error);
             }
             let view = &part.view;
             let mut nodes: Vec<u64> = view.behind().iter().map(|copy| copy.node).collect();
@@ -195,16 +204,16 @@ impl Copies {
         });
         // The next round repeats a lost order.
         join_all(calls).await;
-        failure.map_or(Ok(requeued), Err)
+        failure.map_or(Ok(()), Err)
     }
 
-    async fn update_record(&self, members: &Members, part: &mut Surveyed) -> anyhow::Result<u64> {
+    async fn update_record(&self, members: &Members, part: &mut Surveyed) -> anyhow::Result<()> {
         let id = part.view.id();
         if part.view.has_loss(members) {
             if part.view.record.end.is_none()
                 && !self.jobs.end_hand_over(&id.job, Part::of(&id), part.view.record.writer).await?
             {
-                return Ok(0);
+                return Ok(());
             }
             part.view.committed = self.committed(Part::of(&id)).await;
         }
@@ -213,29 +222,27 @@ impl Copies {
             self.write(part, record).await?;
         }
         if !part.view.record.needs_requeue {
-            return Ok(0);
+            return Ok(());
         }
         let mut record = v1::PartRecord { needs_requeue: false, ..part.view.record.clone() };
         let kept = part.view.target().sequence;
         let missing = requeue::fence(&self.jobs, Part::of(&id)).await?.saturating_sub(kept);
-        let mut requeued = 0;
         if std::mem::take(&mut record.exported_node) != 0 {
             record.waived = missing;
         } else if missing > 0 {
             if !part.is_cancelled {
-                requeued = requeue::tail(&self.jobs, &id.job, Part::of(&id), kept, missing).await?;
+                record.requeued = requeue::tail(&self.jobs, &id.job, Part::of(&id), kept, missing).await?;
             }
-            record.lost = missing.saturating_sub(requeued);
+            record.lost = missing.saturating_sub(record.requeued);
             tracing::warn!(
                 job = id.job,
                 origin = id.origin,
                 kept,
-                requeued,
+                requeued = record.requeued,
                 "records without a copy are lost"
             );
         }
-        self.write(part, record).await?;
-        Ok(requeued)
+        self.write(part, record).await
     }
 
     async fn write(&self, part: &mut Surveyed, record: v1::PartRecord) -> anyhow::Result<()> {

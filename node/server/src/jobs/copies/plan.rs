@@ -164,6 +164,9 @@ impl View {
             _ => kept,
         });
         record.needs_requeue = true;
+        record.removed_nodes.clone_from(&self.record.nodes);
+        record.removed_nodes.retain(|node| !record.nodes.contains(node));
+        record.requeued = 0;
         Some(record)
     }
 
