@@ -65,6 +65,7 @@ struct Dom {
 /// What the page has got through before its deadline.
 #[derive(Default)]
 pub(crate) struct Done {
+    pub is_open: bool,
     pub navigation: Option<Url>,
     /// The last is that of the running step.
     pub steps: Vec<u32>,
@@ -89,9 +90,17 @@ impl Driver<'_> {
         let was_interrupted = read.is_none();
         let dom = match read {
             Some(dom) => dom?,
-            None => {
-                timeout(READ_TIMEOUT, self.interrupt_and_read(&done)).await.map_err(|_| Error::Frozen)??
-            }
+            None => match timeout(READ_TIMEOUT, self.interrupt_and_read(&done)).await {
+                // The deadline came before the document, so there is no agent to ask.
+                Ok(Err(Error::Command(_))) if !done.is_open => {
+                    return Err(Error::Command(format!(
+                        "the page did not open within {:?}; --render-timeout sets the limit",
+                        self.page.timeout
+                    )));
+                }
+                Ok(dom) => dom?,
+                Err(_) => return Err(Error::Frozen),
+            },
         };
         let url = Url::parse(&dom.url).ok().filter(|url| url.origin() == self.page.url.origin());
         let url = url.ok_or_else(|| Error::Command("the page has left for an empty document".into()))?;
@@ -163,6 +172,7 @@ impl Driver<'_> {
         if let Some(error) = reply["errorText"].as_str().filter(|text| !text.is_empty()) {
             return Err(Error::Command(format!("cannot open the page: {error}")));
         }
+        done.is_open = true;
         self.activity.restart();
         self.settle(QUIET).await?;
         done.navigation = self.activity.take_navigation();
