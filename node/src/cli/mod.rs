@@ -19,6 +19,7 @@ mod job;
 mod lock;
 mod mcp;
 mod node;
+mod optional;
 mod outdated;
 mod problems;
 mod progress;

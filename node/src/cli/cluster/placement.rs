@@ -11,11 +11,9 @@ use dolomedes_netproto::wire::{
 use dolomedes_raft::command::placement::MAX_GROUPS;
 use serde_json::{Value, json};
 
-use crate::cli::to::To;
+use crate::cli::{optional, to::To};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// For commands that work without the placement.
-const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Args)]
 pub(super) struct PlacementArgs {
@@ -75,9 +73,9 @@ pub(super) async fn run(args: PlacementArgs) -> anyhow::Result<String> {
     Ok(if args.json { as_json(&status).to_string() } else { as_text(&status) })
 }
 
-/// `None` if the cluster is too old or has no leader.
+/// `None` if the cluster is too old, or after a warning.
 pub(super) async fn fetch(client: &Client) -> Option<v1::PlacementStatus> {
-    tokio::time::timeout(OPTIONAL_TIMEOUT, client.placement()).await.ok()?.ok()
+    optional::fetch("the placement", client.placement()).await
 }
 
 fn mode(status: &v1::PlacementStatus) -> &'static str {

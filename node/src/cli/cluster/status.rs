@@ -1,7 +1,5 @@
 //! The output of `cluster status` and `cluster members`.
 
-use std::time::Duration;
-
 use anyhow::Context as _;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_raft::{
@@ -12,8 +10,7 @@ use dolomedes_server::health::NO_QUORUM;
 use serde_json::{Value, json};
 
 use super::placement;
-
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::cli::optional;
 
 /// The replication state, with what probes add to it: consensus alone cannot tell an idle replica from a dead one.
 pub(super) struct Report {
@@ -33,8 +30,8 @@ impl Report {
                 "cannot get the cluster status; `--local --data-dir DIR` shows one node's view without a leader",
             )?,
         };
-        let health = tokio::time::timeout(HEALTH_TIMEOUT, super::health::fetch(client)).await;
-        let health = health.ok().and_then(Result::ok).unwrap_or_default();
+        let health = optional::fetch("which nodes are up", super::health::fetch(client)).await;
+        let health = health.unwrap_or_default();
         for node in status.nodes.iter_mut().filter(|_| local) {
             let Some(probed) = health.nodes.iter().find(|probed| probed.id == node.id) else { continue };
             node.silent_ms = probed.silent_ms;

@@ -17,7 +17,7 @@ use super::{
     closed::{self, Closed},
     refresh, sinks, times,
 };
-use crate::cli::{outdated, problems};
+use crate::cli::{optional, outdated, problems};
 
 /// The pauses between two polls of a job's status. They start short for the sake of small jobs.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,8 +27,6 @@ const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 /// How long a job must stay failed before waiting ends. Nodes retry every five seconds, and the cause may
 /// just have been fixed.
 const FAILURE_GRACE: Duration = Duration::from_secs(12);
-/// `job show` does without the shortfalls of a job that has an unavailable shard.
-const SHORTFALLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// For each further call after one has found a group unavailable.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Open breakers that the text form lists.
@@ -91,23 +89,28 @@ impl JobView {
 /// Fetches a job's status from all nodes.
 pub(super) async fn fetch_status(client: &Client, name: &str) -> anyhow::Result<JobView> {
     let job = client.show_job(name).await?;
-    let list = tokio::time::timeout(SHORTFALLS_TIMEOUT, completeness(client, name));
+    // A job with an unavailable shard is shown without its shortfalls.
+    let list = optional::fetch("whether the result is complete", shortfalls(client, name));
     let (nodes, report, list, mut times) =
         tokio::join!(on_nodes(client, name, 0), problems::fetch(client), list, times::fetch(client, name));
     let times = times.remove(name);
-    let completeness = Some(list.ok().and_then(Result::ok).unwrap_or_default());
+    let completeness = Some(list.unwrap_or_default());
     let nodes = nodes?;
     let closed = closed::on_nodes(client, &job, &nodes).await;
     Ok(JobView { nodes, closed, completeness, times, ..JobView::of(client, job, &report.problems).await })
 }
 
 pub(super) async fn completeness(client: &Client, name: &str) -> anyhow::Result<v1::ShortfallList> {
+    shortfalls(client, name).await.map_err(outdated::explain("--strict"))
+}
+
+async fn shortfalls(client: &Client, name: &str) -> Result<v1::ShortfallList, ClientError> {
     let call = |connection| async move {
         ShortfallsClient::new(connection)
             .list_shortfalls(v1::ListShortfallsRequest { name: name.to_owned() })
             .await
     };
-    Ok(client.with_members(call).await.map_err(outdated::explain("--strict"))?.into_inner())
+    Ok(client.with_members(call).await?.into_inner())
 }
 
 pub(super) async fn on_nodes(

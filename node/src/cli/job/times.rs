@@ -1,6 +1,6 @@
 //! When jobs ran, run next and expire.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use dolomedes_netproto::wire::{
     Client,
@@ -9,7 +9,7 @@ use dolomedes_netproto::wire::{
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_server::api::MAX_RESULT_BYTES;
 
-const TIMEOUT: Duration = Duration::from_secs(3);
+use crate::cli::optional;
 
 /// The times of the job `name`, or of all if that is empty. None are known to an older release, or while group 0 is unavailable.
 pub(super) async fn fetch(client: &Client, name: &str) -> BTreeMap<String, v1::JobTimes> {
@@ -17,7 +17,7 @@ pub(super) async fn fetch(client: &Client, name: &str) -> BTreeMap<String, v1::J
         let request = v1::ListTimesRequest { name: name.to_owned() };
         TimesClient::new(connection).max_decoding_message_size(MAX_RESULT_BYTES).list_times(request).await
     };
-    let Ok(Ok(reply)) = tokio::time::timeout(TIMEOUT, client.with_members(call)).await else {
+    let Some(reply) = optional::fetch("the times of jobs", client.with_members(call)).await else {
         return BTreeMap::new();
     };
     reply.into_inner().jobs.into_iter().map(|times| (times.name.clone(), times)).collect()
