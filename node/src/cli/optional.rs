@@ -11,7 +11,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn fetch<T>(subject: &str, call: impl Future<Output = Result<T, ClientError>>) -> Option<T> {
     match tokio::time::timeout(TIMEOUT, call).await {
         Ok(Ok(answer)) => return Some(answer),
-        Ok(Err(ClientError::Refused(status))) if status.code() == Code::Unimplemented => {}
+        // Every role may make these calls, but a node that does not know one asks for the admin role.
+        Ok(Err(ClientError::Refused(status)))
+            if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {}
         Ok(Err(error)) => eprintln!("warning: cannot check {subject}: {error}"),
         Err(_) => eprintln!("warning: cannot check {subject}: no answer"),
     }

@@ -7,6 +7,9 @@ import pytest
 
 from render.harness import dolomedes
 
+# What an older release answers to an admin token, and to any other.
+OLD_NODE = [grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.PERMISSION_DENIED]
+
 
 class FailingNode(grpc.GenericRpcHandler):
     """Answers the main calls with empty messages, and fails the others."""
@@ -23,7 +26,7 @@ class FailingNode(grpc.GenericRpcHandler):
         return grpc.unary_unary_rpc_method_handler(answer)
 
 
-@pytest.mark.parametrize("code", [grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNIMPLEMENTED])
+@pytest.mark.parametrize("code", [grpc.StatusCode.FAILED_PRECONDITION, grpc.StatusCode.UNAVAILABLE, *OLD_NODE])
 @pytest.mark.parametrize(
     ("command", "subjects"),
     [
@@ -40,4 +43,4 @@ def test_missing_details_are_a_warning_unless_the_node_is_old(code, command, sub
     finally:
         server.stop(None)
     warned = [subject for subject in subjects if f"warning: cannot check {subject}: " in stderr]
-    assert warned == ([] if code == grpc.StatusCode.UNIMPLEMENTED else subjects), stderr
+    assert warned == ([] if code in OLD_NODE else subjects), stderr

@@ -17,8 +17,8 @@ const BATCH_SIZE: u32 = 4_096;
 /// How long a command waits for a leader.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Requeues every page, in all jobs, whose record only `node` has. Returns their number. Safe to repeat. For the leader of group 0,
-/// while it has the turn of the copies.
+/// Requeues every page, in all jobs, whose record only `node` has. Safe to repeat. For the leader of group 0, while it has the turn
+/// of the copies. Returns the number of pages, which from cluster version 4 includes those of earlier calls.
 pub(crate) async fn pages_of(jobs: &Arc<Jobs>, meta: &Group, node: u64) -> anyhow::Result<u64> {
     let Some(copies) = jobs.copies() else { return without_copies(jobs, node).await };
     copies.register(meta, node).await?;

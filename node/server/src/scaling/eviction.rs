@@ -50,7 +50,8 @@ async fn workers(meta: &Group) -> anyhow::Result<Vec<u64>> {
 /// Requeues before the removal, so that no job seems finished after it, and again in case the worker came back meanwhile.
 async fn evict(meta: &Group, jobs: &Arc<Jobs>, node: u64) -> anyhow::Result<u64> {
     let _turn = jobs.copying.turn.lock().await;
-    let requeued = requeue::pages_of(jobs, meta, node).await?;
+    let before = requeue::pages_of(jobs, meta, node).await?;
     meta.submit(Command::RemoveNode { node }).await?;
-    Ok(requeued + requeue::pages_of(jobs, meta, node).await?)
+    let after = requeue::pages_of(jobs, meta, node).await?;
+    Ok(if jobs.copies().is_some() { after } else { before + after })
 }
