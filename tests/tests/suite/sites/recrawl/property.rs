@@ -138,6 +138,12 @@ impl World {
         }
     }
 
+    fn reloads_forever(&self, url: &str) -> bool {
+        (0..PAGES).any(|number| {
+            self.pages[number].kind == Kind::MetaRefresh(number) && url.ends_with(&path(number))
+        })
+    }
+
     fn serve(&self, request: &Request) -> Reply {
         let (origin, round) = (request.origin(), self.round);
         let (name, rest) = request.path.split_at(request.path.len().min(7));
@@ -254,6 +260,7 @@ fn check(seed: u64) {
     let mut ever = BTreeSet::new();
     for round in 1..=REFRESHES {
         let before = Records::read(&job.out()).unwrap().all;
+        let items_before = items_by_changes(&job);
         world.lock().unwrap().change(rng);
         if rng.bool() {
             let (requests, mut running) = (site.log().len() + rng.usize(..PAGES), job.start());
@@ -272,14 +279,31 @@ fn check(seed: u64) {
             .iter()
             .map(|it| format!("{} {} {} {}", it.url(), it.0["depth"], it.0["status"], it.text("change")))
             .collect();
-        let context =
-            format!("seed {seed}, round {round}, from {start}, depth {max_depth:?}: {world:?}\n{told:#?}");
+        let shortfalls = summary.summary()["shortfalls"].to_string();
+        let context = format!(
+            "seed {seed}, round {round}, from {start}, depth {max_depth:?}: {world:?}\n{told:#?}\n{shortfalls}"
+        );
         let (refreshed, known) = (digests(added), pages_by_changes(&all));
-        let (known_items, fresh_items) = (items_by_changes(&job), items_by_changes(&fresh_job));
+        let (mut known_items, fresh_items) = (items_by_changes(&job), items_by_changes(&fresh_job));
+        if shortfalls.contains("gone_held") {
+            // Over half of the items have vanished, and the run says that it keeps them.
+            known_items.retain(|url, items| {
+                if !world.reloads_forever(url) {
+                    items.retain(|id, _| fresh_items.get(url).is_some_and(|fresh| fresh.contains_key(id)));
+                }
+                !items.is_empty()
+            });
+        }
         for (url, digest) in digests(&fresh) {
             assert_eq!(refreshed.get(url), Some(&digest), "{url} in this round; {context}");
             assert_eq!(known.get(url), Some(&digest), "{url} by its changes; {context}");
-            assert_eq!(known_items.get(url), fresh_items.get(url), "the items of {url}; {context}");
+            let mut expected = fresh_items.get(url);
+            if world.reloads_forever(url) {
+                // Like any page that fails, it keeps its items, and the run says so.
+                assert!(shortfalls.contains("redirect_loop"), "{url}; {context}");
+                expected = items_before.get(url);
+            }
+            assert_eq!(known_items.get(url), expected, "the items of {url}; {context}");
         }
         if world.has_index {
             assert_eq!(refreshed, digests(&fresh), "{context}");
@@ -334,8 +358,9 @@ fn check_all(seeds: impl Iterator<Item = u64> + Send) {
 
 #[test]
 fn a_refresh_yields_what_a_fresh_crawl_would() {
-    // In seed 367, a shorter path has a page visited again before its redirect returns.
-    check_all((0..16).chain([367]));
+    // In seed 65, a page starts to reload forever. In 367, a shorter path has a page visited again before its redirect returns.
+    // In 623 and 805, most items vanish.
+    check_all((0..16).chain([65, 367, 623, 805]));
 }
 
 #[test]
