@@ -73,10 +73,7 @@ fn groups_spread_during_a_job_survive_a_kill_and_gather_again() {
     lab.cluster.kill(1);
     lab.cluster.restart(1);
     settled(&lab.cluster, &[2; 6]);
-    eventually("the status shows the placement", TIMEOUT, || {
-        let status = ok(&lab.cluster, "cluster status");
-        if status.stdout.contains("placement: spread; settled") { Ok(()) } else { Err(status.diagnostics()) }
-    });
+    prints(&lab.cluster, "cluster status", "placement: spread; settled");
     eventually("the old replicas are deleted", TIMEOUT, || {
         let log = lab.cluster.process(0).stderr();
         if log.matches("deleted the replica").count() >= 2 { Ok(()) } else { Err(log) }

@@ -138,6 +138,10 @@ impl World {
         }
     }
 
+    fn is_missing(&self, url: &str) -> bool {
+        (0..PAGES).any(|number| self.pages[number].kind == Kind::Missing && url.ends_with(&path(number)))
+    }
+
     fn reloads_forever(&self, url: &str) -> bool {
         (0..PAGES).any(|number| {
             self.pages[number].kind == Kind::MetaRefresh(number) && url.ends_with(&path(number))
@@ -286,9 +290,9 @@ fn check(seed: u64) {
         let (refreshed, known) = (digests(added), pages_by_changes(&all));
         let (mut known_items, fresh_items) = (items_by_changes(&job), items_by_changes(&fresh_job));
         if shortfalls.contains("gone_held") {
-            // Over half of the items have vanished, and the run says that it keeps them.
+            // Over half of the items have vanished, and the run says that it keeps them. Those of a 404 must still go.
             known_items.retain(|url, items| {
-                if !world.reloads_forever(url) {
+                if !world.reloads_forever(url) && !world.is_missing(url) {
                     items.retain(|id, _| fresh_items.get(url).is_some_and(|fresh| fresh.contains_key(id)));
                 }
                 !items.is_empty()
