@@ -31,20 +31,16 @@ pub(super) struct HealthArgs {
 
 pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     let client = args.to.client()?;
-    let health = match fetch(&client).await {
-        Err(error @ ClientError::NoAnswer { .. }) => not_ready(format!("unreachable: {error}")),
-        Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
-            anyhow::bail!(
-                "the node is too old to report health; upgrade it, or use `dolomedes cluster status`"
-            )
-        }
-        other => other?,
-    };
+    let mut health = current(&client).await?;
     let mut report = if health.ready { problems::fetch(&client).await } else { v1::ProblemReport::default() };
     // A job that reached no seed stays until it is deleted, and says nothing about the cluster.
     report.problems.retain(|problem| problem.kind != NO_SEED);
     let meta_is_available = health.groups.first().is_some_and(|meta| meta.available);
     let placed = if meta_is_available { placement::fetch(&client).await } else { None };
+    // Those calls wait for seconds if an outage has just begun, and by then the node has noticed it.
+    if health.ready {
+        health = current(&client).await?;
+    }
     let text = if args.json {
         let mut object = serde_json::to_value(&health)?;
         object["problems"] = serde_json::to_value(report.problems)?;
@@ -67,6 +63,19 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     let passed = health.ready && (!args.strict || health.nodes.iter().all(|node| node.up));
     Ok(if passed { Exit::Done } else { Exit::Failed })
+}
+
+/// A cluster that does not answer is not ready, and no error.
+async fn current(client: &Client) -> anyhow::Result<v1::HealthReply> {
+    match fetch(client).await {
+        Err(error @ ClientError::NoAnswer { .. }) => Ok(not_ready(format!("unreachable: {error}"))),
+        Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
+            anyhow::bail!(
+                "the node is too old to report health; upgrade it, or use `dolomedes cluster status`"
+            )
+        }
+        other => Ok(other?),
+    }
 }
 
 /// The health report of the first member that returns one.

@@ -30,6 +30,8 @@ impl Report {
                 "cannot get the cluster status; `--local --data-dir DIR` shows one node's view without a leader",
             )?,
         };
+        let placement = if local { None } else { placement::fetch(client).await };
+        // Last, because the other calls wait for seconds if an outage has just begun.
         let health = optional::fetch("which nodes are up", super::health::fetch(client)).await;
         let health = health.unwrap_or_default();
         for node in status.nodes.iter_mut().filter(|_| local) {
@@ -42,7 +44,6 @@ impl Report {
                 _ => {}
             }
         }
-        let placement = if local { None } else { placement::fetch(client).await };
         Ok(Self { status, health, placement, local })
     }
 
