@@ -1,6 +1,7 @@
 """Promise 18: results survive lost and damaged disks, or the export says what it lacks."""
 
 import csv
+import json
 import os
 import shutil
 
@@ -33,6 +34,21 @@ def test_three_disks_are_lost_while_bits_flip_on_a_fourth():
     assert content(cluster.export()) == content(before)
     assert "repaired results" in rotten.child.stderr
     assert shop.log == []
+
+
+@pytest.mark.parametrize(("is_running", "copies"), [(True, 1), (True, 2), (False, 1), (False, 2)])
+def test_a_repeated_removal_announces_no_loss(is_running, copies):
+    cluster, shop = Cluster(4), Shop()
+    cluster.submit(shop, "--copies", copies, "--wait")
+    victim = cluster.fullest()
+    first = cluster.json("cluster", "remove", victim.id) if is_running else cluster.lose(victim)
+    assert first["records"] and not first.get("removed_before")
+    victim.kill()
+    done = cluster("cluster", "remove", victim.id, "--json")
+    again = json.loads(done.stdout)
+    assert (again["records"], again["requeued"], again["removed_before"]) == ([], first["requeued"], True)
+    assert "was removed before" in done.stderr and "fetched again" not in done.stderr
+    assert "holds no records" not in cluster("cluster", "remove", 999, code=1).stderr
 
 
 def test_only_the_tail_of_a_running_job_is_fetched_again():

@@ -46,13 +46,11 @@ pub(super) async fn run(
 ) -> anyhow::Result<String> {
     let client = to.client()?;
     let node = node.id(&client).await?;
-    let mut plan = Plan::make(&client, node, exported, refetch).await?;
+    let nodes = client.status().await?.nodes;
+    let is_member = nodes.iter().any(|known| known.id == node);
+    let mut plan = Plan::make(&client, node, is_member, exported, refetch).await?;
     if dry_run {
-        let nodes = client.status().await?.nodes;
-        ensure!(
-            nodes.iter().any(|known| known.id == node),
-            "there is no node {node}; see `dolomedes cluster members`"
-        );
+        ensure!(is_member, "there is no node {node}; see `dolomedes cluster members`");
         if json {
             return Ok(plan.json(None).to_string());
         }
@@ -69,12 +67,16 @@ pub(super) async fn run(
     let moved = plan.hand_over(&client).await?;
     let recalled = client.remove_node(node, exported).await?;
     let settled = changing(&client, &others).await.is_some_and(|groups| groups.is_empty());
+    if !is_member {
+        eprintln!("node {node} was removed before; any count of queued URLs includes the earlier attempts");
+    }
     if has_ca_key {
         eprintln!("the disk of node {node} has the CA's key; erase it, or run `dolomedes cluster rotate-ca`");
     }
     if json {
         let mut object = plan.json(Some(recalled));
         object["changing"] = (!settled).into();
+        object["removed_before"] = (!is_member).into();
         return Ok(object.to_string());
     }
     let mut records = String::new();

@@ -25,6 +25,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Plan {
     node: u64,
+    /// False if the removal is repeated, or there has never been such a node.
+    is_member: bool,
     /// `None` if the cluster cannot list them.
     parts: Option<Vec<v1::JobPart>>,
     /// The parts that list the node. `None` below cluster version 4.
@@ -48,12 +50,14 @@ impl Plan {
     pub(super) async fn make(
         client: &Client,
         node: u64,
+        is_member: bool,
         exported: bool,
         refetch: bool,
     ) -> anyhow::Result<Self> {
         let fate = match (exported, refetch) {
             (true, _) => Fate::Exported,
             (_, true) => Fate::Lost("--refetch is given"),
+            _ if !is_member => Fate::Lost("it is no longer a member"),
             _ => possible_fate(client, node).await?,
         };
         let mut parts = match held(client, node).await {
@@ -65,6 +69,10 @@ impl Plan {
         if let Some(parts) = &mut parts {
             copies = list(client, &v1::ListCopiesRequest { node, ..Default::default() }).await?;
             add_ended(parts, copies.as_deref().unwrap_or_default(), node);
+            // The queues keep a removed node's counters, also after its records have moved or been requeued.
+            if !is_member && let Some(views) = &copies {
+                parts.retain(|part| views.iter().any(|view| is_same(view, part)));
+            }
         }
         let jobs =
             if parts.iter().flatten().next().is_some() { client.list_jobs().await? } else { Vec::new() };
@@ -83,7 +91,7 @@ impl Plan {
                 refreshed.push(job.name.clone());
             }
         }
-        Ok(Self { node, parts, copies, jobs, refreshed, fate })
+        Ok(Self { node, is_member, parts, copies, jobs, refreshed, fate })
     }
 
     fn view(&self, part: &v1::JobPart) -> Option<&View> {
@@ -100,7 +108,7 @@ impl Plan {
         let node = self.node;
         let mut lines = Vec::new();
         match (&self.fate, self.parts.as_deref()) {
-            (_, Some([])) => lines.push(format!("node {node} holds no records")),
+            (_, Some([])) if self.is_member => lines.push(format!("node {node} holds no records")),
             (_, Some(parts)) if parts.iter().all(|part| self.copied(part) == part.records) => {}
             (Fate::Lost(why), None) => lines.push(format!(
                 "warning: the records of node {node} cannot be handed over: {why}. Its pages are fetched again, but those of \
