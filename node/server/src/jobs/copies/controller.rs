@@ -121,7 +121,8 @@ impl Copies {
         parts.retain(|part| part.version > 0 || part.view.best().sequence > 0);
         if is_full {
             let mut memory = state.memory();
-            memory.problems = parts.iter().filter_map(|part| problem(&part.view, &seen.sequences)).collect();
+            memory.problems =
+                parts.iter().filter_map(|part| problem(&part.view, &members, &seen.sequences)).collect();
             seen.sequences =
                 parts.iter().map(|part| (Part::of(&part.view.id()), part.view.target().sequence)).collect();
             seen.full_at = Some(Instant::now());
@@ -265,7 +266,7 @@ impl Copies {
 }
 
 /// A part gets one full round to be copied.
-fn problem(view: &View, earlier: &BTreeMap<Part, u64>) -> Option<v1::Problem> {
+fn problem(view: &View, members: &Members, earlier: &BTreeMap<Part, u64>) -> Option<v1::Problem> {
     let id = view.id();
     let due = view.target().sequence.min(*earlier.get(&Part::of(&id))?);
     let good = view.stored.iter().filter(|copy| head(copy).sequence >= due && copy.damage.is_empty()).count();
@@ -276,7 +277,7 @@ fn problem(view: &View, earlier: &BTreeMap<Part, u64>) -> Option<v1::Problem> {
         kind: COPIES.to_owned(),
         job: job_of(&id.job).to_owned(),
         records: view.target().records,
-        cause: view.shortage(if view.target().bytes == 0 { 0 } else { good }),
+        cause: view.shortage_among(if view.target().bytes == 0 { 0 } else { good }, members),
         nodes: view.record.nodes.clone(),
         ..Default::default()
     })

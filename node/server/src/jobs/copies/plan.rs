@@ -261,8 +261,17 @@ impl View {
 
     /// One line about a part that has only `good` copies.
     pub fn shortage(&self, good: usize) -> String {
+        self.shortage_among(good, &Members::new())
+    }
+
+    /// The same, for a caller that knows whether the next round will add one of the `members`.
+    pub(super) fn shortage_among(&self, good: usize, members: &Members) -> String {
+        let mut next = self.record.clone();
+        if self.best().bytes > 0 {
+            self.place(&mut next, members);
+        }
         let mut causes = self.faults();
-        if causes.is_empty() && self.record.nodes.len() < self.wanted as usize {
+        if causes.is_empty() && next.nodes.len() < self.wanted as usize {
             causes.push(
                 "no other node can take one; add a node, or lower --copies with `job update`".to_owned(),
             );
@@ -283,6 +292,22 @@ impl View {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shortage_asks_for_a_node_only_if_none_is_free() {
+        let head = Some(PartHead { bytes: 1, hash: 1, ..PartHead::default() });
+        let view = View {
+            record: PartRecord { writer: 1, nodes: vec![2], end: head, ..PartRecord::default() },
+            stored: vec![StoredPart { node: 2, head, ..StoredPart::default() }],
+            wanted: 2,
+            ..View::default()
+        };
+        for (accepts, cause) in [(true, "a copy is catching up"), (false, "add a node")] {
+            let members: Members = [2, 3].map(|node| (node, Member { accepts, ..Member::default() })).into();
+            let line = view.shortage_among(1, &members);
+            assert!(line.contains(cause), "{line}");
+        }
+    }
 
     #[test]
     fn a_copy_goes_to_another_zone_and_around_a_full_disk() {
