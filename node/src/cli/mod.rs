@@ -67,6 +67,7 @@ struct Cli {
         value_name = "FORMAT",
         env = "DOLOMEDES_LOG_FORMAT",
         default_value = "text",
+        hide_short_help = true,
         display_order = 900
     )]
     log_format: LogFormat,
