@@ -40,7 +40,9 @@ mod tests {
             };
             let short = help("-h");
             for flag in COMMON.iter().chain(own) {
-                assert!(short.contains(&format!("  --{flag} ")), "{flag} is not in\n{short}");
+                let is_listed =
+                    short.contains(&format!("  --{flag} ")) || short.contains(&format!(", --{flag} "));
+                assert!(is_listed, "{flag} is not in\n{short}");
             }
             assert!(short.contains("'--help'") && !short.contains("--tls-timeout"), "{short}");
             assert!(help("--help").contains("--tls-timeout"));
