@@ -6,7 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-from render.harness import dolomedes
+from render.harness import dolomedes, wait_for
+from results.harness import Cluster
 
 # What an older release answers to an admin token, and to any other.
 OLD_NODE = [grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.PERMISSION_DENIED]
@@ -51,11 +52,33 @@ def test_missing_details_are_a_warning_unless_the_node_is_old(code, command, sub
     assert warned == ([] if code in OLD_NODE else subjects), stderr
 
 
-class NodeBeforeAnOutage(grpc.GenericRpcHandler):
-    """Is healthy until a call that needs a quorum fails."""
+class IdleNode(grpc.GenericRpcHandler):
+    """Has a running job and does not work on it. It fails when it is asked again, for the reason."""
 
     def __init__(self):
-        self.has_noticed = False
+        # The state of a Job and the nodes of a StatusReply are field 2, and the ID of a Node is field 1.
+        self.answers = {"ShowJob": [b"\x10\x01"], "Status": [b"\x12\x02\x08\x07"], "JobOnNode": [b""]}
+
+    def service(self, details):
+        def answer(_request, context):
+            left = self.answers.get(details.method.rsplit("/", 1)[1])
+            if not left:
+                context.abort(grpc.StatusCode.FAILED_PRECONDITION, "out of order")
+            return left.pop()
+
+        return grpc.unary_unary_rpc_method_handler(answer)
+
+
+def test_a_missing_reason_for_an_idle_node_is_a_warning():
+    assert "warning: cannot check why node 7 is idle: " in ask(IdleNode(), "job", "show", "shop").stderr
+
+
+class NodeBeforeAnOutage(grpc.GenericRpcHandler):
+    """Fails the calls that need a quorum, and then is healthy for `lag` more reads."""
+
+    def __init__(self, lag):
+        self.lag = lag
+        self.has_failed = False
 
     def service(self, details):
         def answer(_request, context):
@@ -63,15 +86,36 @@ class NodeBeforeAnOutage(grpc.GenericRpcHandler):
             if method == "Status":
                 return b""
             if method != "Health":
-                self.has_noticed = True
+                self.has_failed = True
                 context.abort(grpc.StatusCode.FAILED_PRECONDITION, "no leader")
-            # HealthReply: `ready` is field 1, `summary` field 2 and `groups` field 6.
-            return b"\x12\x09no quorum\x32\x00" if self.has_noticed else b"\x08\x01\x12\x07healthy\x32\x00"
+            if self.has_failed:
+                self.lag -= 1
+            # HealthReply: `ready` is field 1, `summary` field 2 and `groups` field 6, with `available` as its field 4.
+            return b"\x12\x09no quorum\x32\x00" if self.lag < 0 else b"\x08\x01\x12\x07healthy\x32\x02\x20\x01"
 
         return grpc.unary_unary_rpc_method_handler(answer)
 
 
+@pytest.mark.parametrize("lag", [0, 3])
 @pytest.mark.parametrize(("command", "key", "code"), [("health", "summary", 1), ("status", "health", 0)])
-def test_an_outage_that_delays_a_command_is_in_its_answer(command, key, code):
-    done = ask(NodeBeforeAnOutage(), "cluster", command, "--json", code=code)
+def test_an_outage_that_delays_a_command_is_in_its_answer(command, key, code, lag):
+    done = ask(NodeBeforeAnOutage(lag), "cluster", command, "--json", code=code)
     assert json.loads(done.stdout)[key] == "no quorum"
+
+
+def test_a_failed_call_is_no_outage_if_later_probes_succeed():
+    done = ask(NodeBeforeAnOutage(lag=1000), "cluster", "health")
+    assert done.stdout == "healthy\n"
+    assert "warning: cannot check the placement" in done.stderr
+
+
+@pytest.mark.parametrize("leader_survives", [True, False])
+def test_health_fails_right_after_a_quorum_is_lost(leader_survives):
+    cluster = Cluster(3)
+    wait_for("three healthy nodes", lambda: "healthy: 3 of 3" in cluster("cluster", "health", code=None).stdout)
+    leader = cluster.json("cluster", "status")["groups"][0]["leader"]
+    survivor = next(node for node in cluster.nodes if (node.id == leader) == leader_survives)
+    for node in cluster.nodes:
+        if node is not survivor:
+            node.kill()
+    assert cluster("cluster", "health", code=1).stdout.startswith(("no quorum", "no leader"))

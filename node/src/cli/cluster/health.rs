@@ -1,6 +1,9 @@
 //! `dolomedes cluster health`: a summary line, any warnings and an exit code, for scripts and probes.
 
-use std::io::Write as _;
+use std::{
+    io::Write as _,
+    time::{Duration, Instant},
+};
 
 use anyhow::Context as _;
 use clap::Args;
@@ -16,6 +19,10 @@ use tonic::{Code, Status};
 
 use super::placement;
 use crate::cli::{Exit, problems, to::To};
+
+/// The longest that a node takes to notice an outage, and one more round of probes.
+const DETECTION_TIME: Duration = Duration::from_secs(7);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Args)]
 pub(super) struct HealthArgs {
@@ -36,11 +43,14 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     // A job that reached no seed stays until it is deleted, and says nothing about the cluster.
     report.problems.retain(|problem| problem.kind != NO_SEED);
     let meta_is_available = health.groups.first().is_some_and(|meta| meta.available);
-    let placed = if meta_is_available { placement::fetch(&client).await } else { None };
-    // Those calls wait for seconds if an outage has just begun, and by then the node has noticed it.
-    if health.ready {
+    let placed = if meta_is_available { placement::fetch(&client).await } else { Ok(None) };
+    if placed.is_err() {
+        health = confirm(&client, health).await?;
+    } else if health.ready {
+        // The calls may have waited for an election, so the first report can be seconds old.
         health = current(&client).await?;
     }
+    let placed = placed.unwrap_or_default();
     let text = if args.json {
         let mut object = serde_json::to_value(&health)?;
         object["problems"] = serde_json::to_value(report.problems)?;
@@ -63,6 +73,17 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     let passed = health.ready && (!args.strict || health.nodes.iter().all(|node| node.up));
     Ok(if passed { Exit::Done } else { Exit::Failed })
+}
+
+/// The health after a call that needs a quorum has failed. An outage may have begun that the node's probes have not
+/// seen yet, so `ready` counts only once they have had the time to see it.
+pub(super) async fn confirm(client: &Client, mut health: v1::HealthReply) -> anyhow::Result<v1::HealthReply> {
+    let deadline = Instant::now() + DETECTION_TIME;
+    while health.ready && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        health = current(client).await?;
+    }
+    Ok(health)
 }
 
 /// A cluster that does not answer is not ready, and no error.

@@ -73,9 +73,9 @@ pub(super) async fn run(args: PlacementArgs) -> anyhow::Result<String> {
     Ok(if args.json { as_json(&status).to_string() } else { as_text(&status) })
 }
 
-/// `None` if the cluster is too old, or after a warning.
-pub(super) async fn fetch(client: &Client) -> Option<v1::PlacementStatus> {
-    optional::fetch("the placement", client.placement()).await
+/// `None` if the cluster is too old. The call needs a quorum.
+pub(super) async fn fetch(client: &Client) -> Result<Option<v1::PlacementStatus>, optional::Failed> {
+    optional::try_fetch("the placement", client.placement()).await
 }
 
 fn mode(status: &v1::PlacementStatus) -> &'static str {

@@ -30,10 +30,13 @@ impl Report {
                 "cannot get the cluster status; `--local --data-dir DIR` shows one node's view without a leader",
             )?,
         };
-        let placement = if local { None } else { placement::fetch(client).await };
-        // Last, because the other calls wait for seconds if an outage has just begun.
+        let placement = if local { Ok(None) } else { placement::fetch(client).await };
         let health = optional::fetch("which nodes are up", super::health::fetch(client)).await;
-        let health = health.unwrap_or_default();
+        let mut health = health.unwrap_or_default();
+        if placement.is_err() {
+            health = super::health::confirm(client, health).await?;
+        }
+        let placement = placement.unwrap_or_default();
         for node in status.nodes.iter_mut().filter(|_| local) {
             let Some(probed) = health.nodes.iter().find(|probed| probed.id == node.id) else { continue };
             node.silent_ms = probed.silent_ms;

@@ -1,6 +1,6 @@
 //! Asks the nodes why they do not crawl a running job.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use dolomedes_netproto::wire::{
     Client,
@@ -9,7 +9,7 @@ use dolomedes_netproto::wire::{
 use dolomedes_server::jobs::{SLEEPING, WAITING};
 use futures_util::future::join_all;
 
-const TIMEOUT: Duration = Duration::from_secs(3);
+use crate::cli::optional;
 
 /// Why a node has not opened a job.
 pub(super) struct Closed {
@@ -39,7 +39,7 @@ async fn ask(client: &Client, name: &str, node: u64) -> Option<(u64, Closed)> {
             .job_on_node(v1::JobOnNodeRequest { name: name.to_owned(), node, lines: 0 })
             .await
     };
-    let reply = tokio::time::timeout(TIMEOUT, client.with_members(call)).await.ok()?.ok()?;
+    let reply = optional::fetch(&format!("why node {node} is idle"), client.with_members(call)).await?;
     for (key, state) in [(SLEEPING, "sleeping"), (WAITING, "waiting")] {
         if let Some(reason) = reply.metadata().get(key) {
             return Some((node, Closed { state, reason: reason.to_str().ok()?.to_owned() }));
