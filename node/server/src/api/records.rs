@@ -10,6 +10,7 @@ use dolomedes_netproto::wire::v1::{
     records_server::{Records, RecordsServer},
 };
 use dolomedes_raft::{cluster::META, command::QueueState, group::Group, machine::read::QueueInfo};
+use futures_util::future::try_join_all;
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, timeout},
@@ -62,13 +63,12 @@ impl Records for RecordService {
         let here = |meta: Group, request: v1::ListHeldRequest| async move {
             meta.linearizable().await.map_err(failed)?;
             self.api.node.update_groups().await.map_err(Status::unavailable)?;
-            let mut parts = Vec::new();
+            // All groups at once, or the waits for their leaders would add up to the client's timeout.
+            let mut groups = Vec::new();
             for group in self.api.node.queue_groups() {
-                for info in self.api.node.queues(group, PREFIX).await.map_err(failed)? {
-                    parts.extend(self.held(group, &info, request.node).await.map_err(unavailable)?);
-                }
+                groups.push(self.held_in_group(group, request.node));
             }
-            Ok(v1::ListPartsReply { parts })
+            Ok(v1::ListPartsReply { parts: try_join_all(groups).await?.concat() })
         };
         let there = |channel, request| async move { client(channel).list_held(request).await };
         self.api.serve(META, request, here, there).await
@@ -161,6 +161,14 @@ impl RecordService {
         let (info, _) =
             self.api.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
         Ok(Part { job: (group, info.id), origin })
+    }
+
+    async fn held_in_group(&self, group: u32, holder: u64) -> Result<Vec<v1::JobPart>, Status> {
+        let mut parts = Vec::new();
+        for info in self.api.node.queues(group, PREFIX).await.map_err(failed)? {
+            parts.extend(self.held(group, &info, holder).await.map_err(unavailable)?);
+        }
+        Ok(parts)
     }
 
     /// The parts of a job that `holder` has and that are not empty.
