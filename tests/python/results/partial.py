@@ -119,3 +119,18 @@ def test_health_fails_right_after_a_quorum_is_lost(leader_survives):
         if node is not survivor:
             node.kill()
     assert cluster("cluster", "health", code=1).stdout.startswith(("no quorum", "no leader"))
+
+
+def test_a_new_leader_reports_all_groups_and_roles():
+    cluster = Cluster(3)
+    before = cluster.json("cluster", "status")
+    status = before
+    for _ in range(4):
+        leader = next(node for node in cluster.nodes if node.id == status["groups"][0]["leader"])
+        leader.kill()
+        status = cluster.json("cluster", "status")
+        assert len(status["groups"]) == len(before["groups"])
+        assert [node["role"] for node in status["nodes"]] == ["voter"] * 3
+        leader.start("--listen", "127.0.0.1:0")
+        cluster("cluster", "placement", "--wait")
+        status = cluster.json("cluster", "status")

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 use dolomedes_netproto::wire::v1::{self, cluster_client::ClusterClient, cluster_server::Cluster};
@@ -21,6 +22,10 @@ use tonic::{Request, Response, Status};
 
 use super::{Api, Role, read, roles, submit, tokens, unexpected};
 use crate::jobs::{Jobs, requeue};
+
+/// How long a call waits for the first round of a new controller.
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct ClusterService {
     pub(super) api: Api,
@@ -52,7 +57,7 @@ impl Cluster for ClusterService {
         }
         let here = |group: Group, _| async move {
             let nodes = read(&group, |state| state.nodes()).await?;
-            let states = node.group_states();
+            let states = group_states(&node).await?;
             let silent = |number| u64::try_from(node.silent(number).as_millis()).unwrap_or(u64::MAX);
             let members = nodes.iter().map(|info| info.node).collect();
             Ok(v1::StatusReply {
@@ -221,6 +226,21 @@ async fn check_removable(meta: &Group, node: u64) -> Result<(), Status> {
         ));
     }
     Ok(())
+}
+
+/// The state of all groups, on the leader of group 0. A new leader knows none until its controller has made a round.
+pub(super) async fn group_states(node: &ClusterNode) -> Result<BTreeMap<u32, GroupState>, Status> {
+    let deadline = Instant::now() + FIRST_ROUND_TIMEOUT;
+    loop {
+        let states = node.group_states();
+        if !states.is_empty() {
+            return Ok(states);
+        }
+        if Instant::now() >= deadline {
+            return Err(Status::unavailable("the leader of group 0 has just been elected; try again"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// The cluster status from local state only.

@@ -80,10 +80,7 @@ impl Placement for PlacementService {
 impl PlacementService {
     async fn status(&self, meta: Group) -> Result<v1::PlacementStatus, Status> {
         let (nodes, placement) = read(&meta, |state| Ok((state.nodes()?, state.placement()?))).await?;
-        let groups = self.0.node.group_states();
-        if groups.is_empty() {
-            return Err(Status::unavailable("the leader of group 0 has just been elected; try again"));
-        }
+        let groups = super::cluster::group_states(&self.0.node).await?;
         let plan = self.0.node.plan(&groups, &nodes, &placement);
         let is_stable = |state: &GroupState| state.leader.is_some() && !state.changing;
         let describe = |node: &NodeInfo| describe(node, placement.zones.get(&node.node), &groups);
