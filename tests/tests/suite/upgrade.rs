@@ -1,6 +1,6 @@
 //! Data written by a release opens whole. `tests/fixtures/make.py` says what the fixtures hold.
 //!
-//! This module tests the first release, and has a submodule for each later one.
+//! This module tests the first release, and has submodules for the next two. `tests/python/upgrade.py` tests 0.1.1.
 
 mod version_2;
 mod version_3;
