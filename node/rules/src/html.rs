@@ -26,7 +26,8 @@ const MAX_STEPS: usize = 200_000_000;
 /// Tokens between two measurements of the open elements.
 const SAMPLE_INTERVAL: usize = 64;
 
-const TOO_DEEP: &str = "the HTML is nested more than 500 levels deep; part of the page was ignored";
+pub(super) const TOO_DEEP: &str =
+    "the HTML is nested more than 500 levels deep; part of the page was ignored";
 const TOO_LARGE: &str = "the HTML has more than 1,000,000 nodes; the rest of the page was ignored";
 const TOO_SLOW: &str = "the HTML has too many unclosed elements; the rest of the page was ignored";
 const TOO_WIDE: &str = "an HTML tag has more than 512 attributes; the rest of the page was ignored";

@@ -3,6 +3,11 @@
 use super::{tag, view::Ref};
 use crate::html::attribute;
 
+/// Nodes and bytes of MathML. Each level copies the TeX below it, so a larger formula stays plain text.
+const MAX_SIZE: usize = 256 << 10;
+/// No command that is written here is longer.
+const MAX_COMMAND: usize = 16;
+
 /// A formula.
 pub(super) struct Formula {
     tex: String,
@@ -34,7 +39,7 @@ impl Formula {
 pub(super) fn of(node: Ref<'_>) -> Option<Formula> {
     let value = |name| attribute(node.value(), name).unwrap_or_default();
     let formula = match tag(node.value()) {
-        "math" => {
+        "math" if is_small(node) => {
             let is_source = |it: &Ref<'_>| {
                 tag(it.value()) == "annotation"
                     && attribute(it.value(), "encoding") == Some("application/x-tex")
@@ -57,6 +62,20 @@ pub(super) fn of(node: Ref<'_>) -> Option<Formula> {
         _ => return None,
     };
     (!formula.tex.trim().is_empty()).then_some(formula)
+}
+
+fn is_small(math: Ref<'_>) -> bool {
+    let mut size = 0;
+    for node in math.descendants() {
+        size += 1 + node.value().as_text().map_or(0, |text| text.len());
+        for fence in ["open", "close"] {
+            size += attribute(node.value(), fence).map_or(0, str::len);
+        }
+        if size > MAX_SIZE {
+            return false;
+        }
+    }
+    true
 }
 
 /// Whether it holds only a `math` element, which sites hide from all but screen readers.
@@ -89,7 +108,8 @@ fn row(node: Ref<'_>) -> String {
     for child in node.children() {
         let part = child.value().as_text().map_or_else(|| convert(child), |text| escape(text.trim()));
         // `\sin x` needs its space.
-        let ends_in_command = tex.trim_end_matches(|c: char| c.is_ascii_alphabetic()).ends_with('\\');
+        let ends_in_command =
+            tex.bytes().rev().take(MAX_COMMAND).find(|byte| !byte.is_ascii_alphabetic()) == Some(b'\\');
         let joins_numbers =
             tex.ends_with(|c: char| c.is_ascii_digit()) && part.starts_with(|c: char| c.is_ascii_digit());
         if joins_numbers {

@@ -102,8 +102,11 @@ fn in_lines(block: Ref<'_>) -> Vec<NodeId> {
         at_start |= text.trim_end_matches([' ', '\t']).ends_with('\n');
     }
     let counts = starts.windows(2).all(|pair| pair[0].1.checked_add(1) == Some(pair[1].1));
-    let are_named =
-        starts.iter().all(|(node, _)| is_named(*node) || node.parent().is_some_and(is_named_within));
+    // Many numbers can share one wrapper, which is read only once.
+    let mut checked = FxHashSet::default();
+    let are_named = starts.iter().all(|(node, _)| {
+        is_named(*node) || node.parent().is_some_and(|it| !checked.insert(it.id()) || is_named_within(it))
+    });
     let are_literals = starts.iter().any(|(node, _)| is_literal(*node));
     if are_named || counts && starts.len() > 1 && !are_literals {
         return starts.iter().map(|(node, _)| node.id()).collect();

@@ -68,7 +68,7 @@ pub(super) fn render(document: &Document<'_>, content: Content) -> Option<String
 }
 
 fn of_page(document: &Document<'_>, content: Content) -> String {
-    let html = reveal::arrange(document.html());
+    let html = reveal::arrange(document);
     let mut views = Vec::new();
     if content.main {
         let main = main::find(&html);
@@ -133,12 +133,19 @@ pub(super) fn of_field<'a>(
             parsed.tree.root()
         }
     };
-    Ok(if is_markdown { markdown::render(document, &View::of(root)) } else { text::render(&View::of(root)) })
+    let view = View::of(root);
+    let rendered = if is_markdown { markdown::render(document, &view) } else { text::render(&view) };
+    // A regex may keep little of it, so the output budget need not notice.
+    document.work.spend(rendered.len().saturating_sub(source.len()))?;
+    if rendered.len() > MAX_OUTPUT {
+        document.note(TRUNCATED);
+    }
+    Ok(rendered)
 }
 
 /// The start of the text of a page's main content. That is not searched again if it has been rendered.
 pub(super) fn sample<'d>(document: &'d Document<'_>) -> &'d str {
-    document.sample.get_or_init(|| sample_of(&main::find(&reveal::arrange(document.html())).views))
+    document.sample.get_or_init(|| sample_of(&main::find(&reveal::arrange(document)).views))
 }
 
 fn sample_of(views: &[View<'_>]) -> String {

@@ -10,11 +10,15 @@ use scraper::{
 };
 
 use super::{tag, view::Ref};
-use crate::html::{attribute, prune};
+use crate::budget::Budget;
+use crate::document::Document;
+use crate::html::{TOO_DEEP, attribute, prune};
 
 /// Tabs in one set, and elements between the list of their labels and the element that also holds their panels.
 const MAX_TABS: usize = 64;
 const MAX_LEVELS: usize = 3;
+/// Visited nodes and copied bytes for all tabs of a page. Further labels stay where they are, so no text is lost.
+const MAX_TAB_STEPS: usize = 4 << 20;
 
 /// Whether a click shows this element, so that it counts even if it is hidden.
 pub(super) fn is_panel(node: &Node) -> bool {
@@ -39,18 +43,21 @@ pub(super) fn is_caption(node: Ref<'_>) -> bool {
 }
 
 /// The page with its streamed parts in their places, and each tab's label at the start of its panel.
-pub(super) fn arrange(html: &Html) -> Cow<'_, Html> {
-    let mut html = Cow::Borrowed(html);
+pub(super) fn arrange<'a>(document: &Document<'a>) -> Cow<'a, Html> {
+    let mut html = Cow::Borrowed(document.html());
     let streamed = streamed_parts(&html);
     if !streamed.is_empty() {
         let html = html.to_mut();
         for (placeholder, part) in streamed {
             move_into_place(html, placeholder, part);
         }
-        prune(html);
+        if prune(html) {
+            document.note(TOO_DEEP);
+        }
     }
-    for (label, panel) in labelled_tabs(&html) {
-        label_panel(html.to_mut(), label, panel);
+    let steps = Budget::new(MAX_TAB_STEPS, "too many tabs");
+    for (label, panel) in labelled_tabs(&html, &steps) {
+        label_panel(html.to_mut(), label, panel, &steps);
     }
     html
 }
@@ -117,14 +124,15 @@ fn fallback(placeholder: Ref<'_>) -> Vec<NodeId> {
 }
 
 /// Each tab with its panel, for the sets in which both come in the same number.
-fn labelled_tabs(html: &Html) -> Vec<(NodeId, NodeId)> {
+fn labelled_tabs(html: &Html, steps: &Budget) -> Vec<(NodeId, NodeId)> {
     let mut pairs = Vec::new();
-    for list in html.tree.nodes().filter(|node| has_role(*node, "tablist", "tabbed-labels")) {
+    // Detached nodes have no limit on their depth.
+    for list in html.tree.root().descendants().filter(|node| has_role(*node, "tablist", "tabbed-labels")) {
         let is_label =
             |node: Ref<'_>| tag(node.value()) == "label" || attribute(node.value(), "role") == Some("tab");
-        let labels = outermost(list, &is_label);
+        let labels = outermost(list, steps, &is_label);
         for set in list.ancestors().take(MAX_LEVELS) {
-            let panels = outermost(set, &|node| has_role(node, "tabpanel", "tabbed-block"));
+            let panels = outermost(set, steps, &|node| has_role(node, "tabpanel", "tabbed-block"));
             if panels.len() == labels.len() {
                 pairs.extend(labels.iter().copied().zip(panels));
                 break;
@@ -144,7 +152,7 @@ fn has_role(node: Ref<'_>, role: &str, class: &str) -> bool {
 }
 
 /// The matches near `root` that are not inside another.
-fn outermost(root: Ref<'_>, matches: &impl Fn(Ref<'_>) -> bool) -> Vec<NodeId> {
+fn outermost(root: Ref<'_>, steps: &Budget, matches: &impl Fn(Ref<'_>) -> bool) -> Vec<NodeId> {
     let mut found = Vec::new();
     let mut open = vec![(root, 0)];
     for _ in 0..MAX_TABS * 16 {
@@ -152,20 +160,25 @@ fn outermost(root: Ref<'_>, matches: &impl Fn(Ref<'_>) -> bool) -> Vec<NodeId> {
         if level > 0 && matches(node) {
             found.push(node.id());
         } else if level < MAX_LEVELS {
-            let children = node.children().rev().filter(|child| child.value().is_element());
+            let children = node.children().rev().take_while(|_| steps.spend(1).is_ok());
+            let children = children.filter(|child| child.value().is_element());
             open.extend(children.take(MAX_TABS * 4).map(|child| (child, level + 1)));
         }
     }
     Vec::new()
 }
 
-fn label_panel(html: &mut Html, label: NodeId, panel: NodeId) -> Option<()> {
+fn label_panel(html: &mut Html, label: NodeId, panel: NodeId, steps: &Budget) -> Option<()> {
+    steps.check().ok()?;
     let element = |name| Node::Element(Element::new(QualName::new(None, ns!(html), name), Vec::new()));
     let node = html.tree.get(label)?;
     if html.tree.get(panel)?.ancestors().any(|it| it.id() == label) {
         return None;
     }
-    let text = super::text::render(&super::View::of(node));
+    // A label can hold other labels, whose text is then copied again.
+    steps.spend(node.descendants().count()).ok()?;
+    let text = super::text::render_start(&super::View::of(node), steps.left());
+    steps.spend(text.len()).ok()?;
     html.tree.get_mut(label)?.detach();
     let mut panel = html.tree.get_mut(panel)?;
     let mut paragraph = panel.prepend(element(local_name!("p")));

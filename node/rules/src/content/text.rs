@@ -3,6 +3,7 @@
 use ego_tree::iter::Edge;
 
 use super::{View, formula, marks, tag, view::Ref};
+use crate::budget::MAX_OUTPUT;
 
 /// The separator before the next word. The largest pending one wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,8 +29,9 @@ impl Gap {
     }
 }
 
+/// Stops soon after the limit on a page's output, which the caller reports.
 pub(super) fn render(view: &View<'_>) -> String {
-    render_start(view, usize::MAX)
+    render_start(view, MAX_OUTPUT + 1)
 }
 
 /// Stops soon after so many bytes.

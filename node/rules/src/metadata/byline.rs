@@ -135,7 +135,8 @@ impl Bylines {
         let is_stated_author = property.split(' ').any(|it| it == "author") || value("rel") == "author";
         if (is_stated_author || marks.author && !marks.other) && self.authors.len() < MAX_FOUND {
             let name = node.descendants().take(MAX_NODES).find(|it| is_name_element(*it)).unwrap_or(node);
-            let text = attribute(name.value(), "content").map(str::to_owned).or_else(|| short_text(name));
+            let stated = attribute(name.value(), "content").filter(|text| text.len() <= super::MAX_TEXT);
+            let text = stated.map(str::to_owned).or_else(|| short_text(name));
             if let Some(value) = text.and_then(|text| names(without_by(&text))) {
                 let is_link = |it: Ref<'_>| attribute(it.value(), "rel") == Some("author");
                 if is_link(node)

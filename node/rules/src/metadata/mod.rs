@@ -223,8 +223,9 @@ fn meta_tags(document: &Document<'_>) -> BTreeMap<String, String> {
 }
 
 fn json_ld<'a>(document: &Document<'a>) -> Vec<&'a Value> {
-    let (mut blocks, error) =
-        json_ld_blocks(document, &Node::Html(document.html().tree.root())).unwrap_or_default();
+    let (mut blocks, error) = json_ld_blocks(document, &Node::Html(document.html().tree.root()))
+        .inspect_err(|limit| document.note(&format!("metadata: the JSON-LD was left out: {limit}")))
+        .unwrap_or_default();
     error
         .into_iter()
         .for_each(|error| document.note_as(Problem::Markup, &format!("metadata: in JSON-LD: {error}")));

@@ -3,6 +3,8 @@
 mod table;
 mod writer;
 
+use std::rc::Rc;
+
 use ego_tree::iter::Edge;
 use scraper::Node;
 
@@ -18,6 +20,9 @@ use crate::html::attribute;
 const MAX_SLOTS: usize = 1 << 20;
 /// Bytes per page that cells with `rowspan` or `colspan` repeat. Further places stay empty.
 const MAX_REPEATED: usize = 4 << 20;
+const TOO_REPETITIVE: &str = "cells that span several places repeat over 4 MiB, so further places are empty; the format `html` keeps them";
+const TOO_SLOW: &str =
+    "the page exceeded the work limit, so further tables became paragraphs; the format `html` keeps them";
 
 pub(super) fn render(document: &Document<'_>, view: &View<'_>) -> String {
     let mut converter = Converter {
@@ -26,7 +31,7 @@ pub(super) fn render(document: &Document<'_>, view: &View<'_>) -> String {
         out: Writer::new(Place::Document),
         in_code: false,
         numbered_until: None,
-        room: MAX_OUTPUT,
+        room: MAX_OUTPUT + 1,
         slots: MAX_SLOTS,
         repeatable: MAX_REPEATED,
     };
@@ -55,7 +60,7 @@ impl<'a> Converter<'a, '_> {
 
     fn node(&mut self, node: Ref<'a>) {
         let name = match node.value() {
-            _ if self.out.len() > self.room => return,
+            _ if self.out.len() >= self.room => return,
             Node::Text(text) => return self.out.text(text, self.in_code),
             other => tag(other),
         };
@@ -121,7 +126,7 @@ impl<'a> Converter<'a, '_> {
         self.out.separate(separator);
     }
 
-    fn span(&mut self, node: Ref<'a>, open: &'static str, close: String) {
+    fn span(&mut self, node: Ref<'a>, open: &'static str, close: Rc<str>) {
         let is_started = self.out.start_span(open, close);
         self.children(node);
         if is_started {
@@ -147,7 +152,7 @@ impl<'a> Converter<'a, '_> {
 
     fn link(&mut self, node: Ref<'a>) {
         match self.destination(node) {
-            Some(destination) => self.span(node, "[", destination),
+            Some(destination) => self.span(node, "[", destination.into()),
             None => self.children(node),
         }
     }
@@ -241,6 +246,10 @@ impl<'a> Converter<'a, '_> {
         let lines = code.trim_end().trim_start_matches('\n').lines();
         if self.out.place != Place::Document {
             for line in lines {
+                // Each line repeats a link around the block.
+                if self.out.len() >= self.room {
+                    break;
+                }
                 self.out.open_block(Break::Item);
                 self.out.text(line, true);
             }
@@ -253,7 +262,12 @@ impl<'a> Converter<'a, '_> {
     }
 
     fn table(&mut self, node: Ref<'a>) {
-        let Some(grid) = Grid::of(self.view, node, self.slots) else { return self.block(node) };
+        let Some(grid) = Grid::of(self.view, node, self.slots, &self.document.work) else {
+            if self.document.work.check().is_err() {
+                self.document.note(TOO_SLOW);
+            }
+            return self.block(node);
+        };
         self.slots -= grid.rows.len() * grid.width;
         let view = self.view;
         view.children(node)
@@ -292,6 +306,9 @@ impl<'a> Converter<'a, '_> {
                 } else {
                     Some(self.repeatable)
                 };
+                if left.is_none() {
+                    self.document.note(TOO_REPETITIVE);
+                }
                 line.push_str(left.map_or("", |_| text));
                 self.repeatable = left.unwrap_or(0);
             }

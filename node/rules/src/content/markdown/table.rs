@@ -1,5 +1,6 @@
 //! Lays a table's cells out on a grid, as the HTML table model does. A core.
 
+use crate::budget::Budget;
 use crate::content::tag;
 use crate::content::view::{Ref, View};
 use crate::html::attribute;
@@ -26,8 +27,8 @@ fn is_layout(view: &View<'_>, table: Ref<'_>) -> bool {
 }
 
 impl<'a> Grid<'a> {
-    /// `None` for a layout table, or one with more than `max_slots` places.
-    pub(super) fn of(view: &View<'a>, table: Ref<'a>, max_slots: usize) -> Option<Self> {
+    /// `None` for a layout table, one with more than `max_slots` places, or when `work` is exhausted.
+    pub(super) fn of(view: &View<'a>, table: Ref<'a>, max_slots: usize, work: &Budget) -> Option<Self> {
         if is_layout(view, table) {
             return None;
         }
@@ -38,7 +39,7 @@ impl<'a> Grid<'a> {
                 let first = grid.rows.len();
                 grid.rows.resize(first + rows.len(), Vec::new());
                 for (row, at) in rows.into_iter().zip(first..) {
-                    grid.add_row(view, row, at, max_slots)?;
+                    grid.add_row(view, row, at, max_slots, work)?;
                 }
                 grid.has_header |= kind == "thead" && !grid.rows.is_empty();
             }
@@ -51,7 +52,14 @@ impl<'a> Grid<'a> {
     }
 
     /// A `rowspan` ends with its section, which is the last one so far.
-    fn add_row(&mut self, view: &View<'a>, row: Ref<'a>, at: usize, max_slots: usize) -> Option<()> {
+    fn add_row(
+        &mut self,
+        view: &View<'a>,
+        row: Ref<'a>,
+        at: usize,
+        max_slots: usize,
+        work: &Budget,
+    ) -> Option<()> {
         let mut column = 0;
         for cell in view.children(row).filter(|cell| matches!(tag(cell.value()), "td" | "th")) {
             let span =
@@ -66,6 +74,8 @@ impl<'a> Grid<'a> {
             }
             let height = span("rowspan").map_or(1, |rows| if rows == 0 { usize::MAX } else { rows });
             for covered in self.rows[at..].iter_mut().take(height) {
+                // Spans can overlap, so the number of places does not bound this.
+                work.spend(end - column.min(covered.len())).ok()?;
                 covered.resize(covered.len().max(end), None);
                 covered[column..end].iter_mut().for_each(|slot| _ = slot.get_or_insert(self.cells.len()));
             }

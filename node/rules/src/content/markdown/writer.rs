@@ -1,6 +1,8 @@
 //! Writes GitHub Flavored Markdown from a stream of words, spans and blocks. Separators and markers wait for the next word, so
 //! that empty elements leave nothing behind.
 
+use std::rc::Rc;
+
 /// Block quotes and list items that are indented. Deeper ones continue at this level.
 const MAX_INDENT: usize = 96;
 
@@ -29,7 +31,8 @@ pub(super) enum Place {
 /// Emphasis, a link or an HTML tag around words.
 struct Span {
     open: &'static str,
-    close: String,
+    /// Shared, because each cell of a table inherits the link around it.
+    close: Rc<str>,
     /// The offset of `open`, once it is written.
     start: Option<usize>,
     /// Its element has ended, but the next word may continue it.
@@ -115,7 +118,7 @@ impl Writer {
     }
 
     /// Returns whether the span was started, and so has to be ended. Markdown cannot nest two of a kind.
-    pub(super) fn start_span(&mut self, open: &'static str, close: String) -> bool {
+    pub(super) fn start_span(&mut self, open: &'static str, close: Rc<str>) -> bool {
         if self.spans.iter().any(|span| span.open == open && !span.has_ended) {
             return false;
         }
