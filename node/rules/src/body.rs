@@ -1,5 +1,6 @@
 //! A rule's `read` and `unzip`: turns a body into a format that selectors can read.
 
+use std::borrow::Cow;
 use std::io::{Cursor, Read};
 
 use dolomedes_document::scan::{CharsetHints, decode};
@@ -7,12 +8,15 @@ use flate2::read::MultiGzDecoder;
 use serde_json::{Map, Value};
 
 use crate::document::{Format, Page};
+use crate::output::string_size;
 use crate::pattern::Regex;
 use crate::yaml::unknown;
 
 /// Bytes of what is unpacked, and of the JSON that it becomes.
 const MAX_BYTES: usize = 64 << 20;
-const TOO_LARGE: &str = "the body has over 64 MiB when it is unpacked and converted";
+const TOO_LARGE: &str = "the body has over 64 MiB when it is unpacked and converted; request it in parts, or save it with `download`";
+/// Of one row of CSV. No table that fits into a rule file has more.
+const MAX_CELLS: usize = 1 << 18;
 /// Names of an archive's files in a message.
 const NAMES_SHOWN: usize = 5;
 
@@ -72,8 +76,8 @@ impl Reading {
         let is_packed = self.unzip.is_some() || page.body.starts_with(b"\x1f\x8b");
         let files = match &self.unzip {
             Some(names) => unzip(page.body, names)?,
-            None if is_packed => vec![read_within(MultiGzDecoder::new(page.body), MAX_BYTES)?],
-            None => vec![page.body.to_vec()],
+            None if is_packed => vec![read_within(MultiGzDecoder::new(page.body), MAX_BYTES)?.into()],
+            None => vec![Cow::Borrowed(page.body)],
         };
         let is_table = matches!(self.syntax, Syntax::Csv | Syntax::JsonLines);
         if files.len() > 1 && !is_table {
@@ -93,7 +97,7 @@ impl Reading {
             let decoded = decode(file, hints);
             converted.is_garbled |= decoded.replaced;
             match self.syntax {
-                Syntax::Csv => read_csv(&decoded.text, |row| rows.push(&Value::Object(row).to_string()))?,
+                Syntax::Csv => read_csv(&decoded.text, |row| rows.push_cells(row))?,
                 Syntax::JsonLines => converted.note = converted.note.or(rows.push_lines(&decoded.text)?),
                 _ => converted.text = decoded.text.into_owned(),
             }
@@ -119,6 +123,18 @@ impl Rows {
         }
         self.0.push_str(json);
         Ok(())
+    }
+
+    fn push_cells(&mut self, row: Map<String, Value>) -> Result<(), String> {
+        // Escapes can make the JSON six times as long as its text.
+        let mut bytes = self.0.len();
+        for (name, cell) in &row {
+            bytes += string_size(name) + cell.as_str().map_or(0, string_size);
+        }
+        if bytes > MAX_BYTES {
+            return Err(TOO_LARGE.into());
+        }
+        self.push(&Value::Object(row).to_string())
     }
 
     /// Returns a note on the lines that are not JSON.
@@ -148,12 +164,13 @@ fn read_within(reader: impl Read, limit: usize) -> Result<Vec<u8>, String> {
     if bytes.len() > limit { Err(TOO_LARGE.into()) } else { Ok(bytes) }
 }
 
-fn unzip(body: &[u8], wanted: &Regex) -> Result<Vec<Vec<u8>>, String> {
+fn unzip(body: &[u8], wanted: &Regex) -> Result<Vec<Cow<'static, [u8]>>, String> {
     let failed = |error: zip::result::ZipError| format!("cannot read the body as a ZIP archive: {error}");
     let mut archive = zip::ZipArchive::new(Cursor::new(body)).map_err(failed)?;
     let mut files = Vec::new();
     let mut others = Vec::new();
     let mut room = MAX_BYTES;
+    let mut unread = body.len() as u64;
     for index in 0..archive.len() {
         let name =
             String::from_utf8_lossy(archive.by_index_raw(index).map_err(failed)?.name_raw()).into_owned();
@@ -162,9 +179,12 @@ fn unzip(body: &[u8], wanted: &Regex) -> Result<Vec<Vec<u8>>, String> {
             continue;
         }
         if wanted.is_match(&name) {
-            let file = read_within(archive.by_index(index).map_err(failed)?, room)?;
+            let packed = archive.by_index(index).map_err(failed)?;
+            // Data that unpacks to nothing takes no room, however many files share it.
+            unread = unread.checked_sub(packed.compressed_size()).ok_or("the ZIP archive is damaged, because its files are larger than it is; save it with `download` to examine it")?;
+            let file = read_within(packed, room)?;
             room -= file.len();
-            files.push(file);
+            files.push(file.into());
         } else if others.len() < NAMES_SHOWN {
             others.push(name[..name.floor_char_boundary(100)].to_owned());
         }
@@ -173,6 +193,41 @@ fn unzip(body: &[u8], wanted: &Regex) -> Result<Vec<Vec<u8>>, String> {
         return Err(format!("`unzip` matches no file of the archive, which has: {}", others.join(", ")));
     }
     Ok(files)
+}
+
+/// Refuses a row that is too large, because the library builds each one whole. Quotation marks count as they do there.
+fn check_rows(text: &str, separator: u8) -> Result<(), String> {
+    let mut row_start = 0;
+    let mut cells = 1;
+    let mut is_quoted = false;
+    // At the start of a cell, and directly after a closing mark.
+    let mut can_open = true;
+    for (at, byte) in text.bytes().enumerate() {
+        if is_quoted {
+            is_quoted = byte != b'"';
+        } else if byte == b'"' && can_open {
+            is_quoted = true;
+        } else if byte == separator {
+            cells += 1;
+            can_open = true;
+        } else if matches!(byte, b'\r' | b'\n') {
+            row_start = at;
+            cells = 1;
+            can_open = true;
+        } else {
+            can_open = false;
+        }
+        if cells > MAX_CELLS {
+            return Err(
+                "a row of the CSV has over 262,144 cells; check that the file is CSV and has its line breaks"
+                    .into(),
+            );
+        }
+        if at - row_start > MAX_BYTES {
+            return Err(TOO_LARGE.into());
+        }
+    }
+    Ok(())
 }
 
 /// Visits the rows of a table, each with its cells under the names in the first row.
@@ -197,14 +252,15 @@ pub(crate) fn read_csv(
     if stated.is_some() {
         text = &text[first.len()..];
     }
+    check_rows(text, separator)?;
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(separator)
         .has_headers(false)
         .flexible(true)
         .from_reader(text.as_bytes());
     let mut names: Option<Vec<String>> = None;
-    for record in reader.records() {
-        let record = record.map_err(|error| format!("cannot read the CSV: {error}"))?;
+    let mut record = csv::StringRecord::new();
+    while reader.read_record(&mut record).map_err(|error| format!("cannot read the CSV: {error}"))? {
         if record.iter().all(|cell| cell.trim().is_empty()) {
             continue;
         }

@@ -22,7 +22,7 @@ use super::{
     FileKind, Headers, Problem,
     body::Converted,
     budget::{Budget, MAX_OUTPUT, MAX_WORK},
-    html,
+    embedded, html,
     json::{self, Embedded, Json, Projection},
     xpath,
 };
@@ -211,7 +211,10 @@ impl<'a> Document<'a> {
                 "the selectors exceeded the work limit for one page; make them more specific",
             ),
             output: Budget::new(MAX_OUTPUT, "the page's output exceeded 16 MiB; the rest was dropped"),
-            json_memory: Budget::new(json::MAX_MEMORY, "the selected values need more than 128 MiB"),
+            json_memory: Budget::new(
+                json::MAX_MEMORY,
+                "the selected values need more than 128 MiB; select less, or request smaller pages",
+            ),
             storage,
             decoded: OnceCell::new(),
             base: OnceCell::new(),
@@ -311,6 +314,7 @@ impl<'a> Document<'a> {
         if let Some(fragment) = known {
             return Ok(Node::Html(fragment.html.tree.root()));
         }
+        self.json_memory.spend(2 * text.len())?;
         // Outside a table, the parser would drop the tags of rows and cells.
         let start = text.trim_start().get(..3).unwrap_or_default().to_ascii_lowercase();
         let table = if matches!(&*start, "<tr" | "<td" | "<th" | "<tb") { "<table>" } else { "" };
@@ -318,7 +322,7 @@ impl<'a> Document<'a> {
         if let Some(limit) = limit {
             self.note(limit);
         }
-        self.json_memory.spend(2 * text.len() + NODE_BYTES * html.tree.nodes().len())?;
+        self.json_memory.spend(NODE_BYTES * html.tree.nodes().len())?;
         let fragment = &*self.storage.fragments.alloc(Fragment { html, xpath: OnceCell::new() });
         self.fragments.borrow_mut().insert(text.into_owned(), fragment);
         self.trees.borrow_mut().insert(address(&fragment.html.tree), fragment);
@@ -399,7 +403,7 @@ impl<'a> Document<'a> {
             return Ok(parsed);
         }
         // The cache key and the parsed strings each hold a copy.
-        self.json_memory.spend(2 * text.len())?;
+        self.json_memory.spend(2 * text.len() + embedded::growth(&text))?;
         let parsed = &*self.storage.embedded.alloc(json::parse_embedded(&text, &self.json_memory));
         cache.insert(text.into_owned(), parsed);
         Ok(parsed)

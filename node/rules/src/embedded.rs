@@ -7,8 +7,16 @@ const MAX_DEPTH: usize = 127;
 /// Values per text.
 const MAX_VALUES: usize = 10_000;
 
-/// The JSON text of each top-level literal, in order, or `None` where one is broken. Empty ones come last.
-pub(super) fn literals(text: &str) -> Vec<Option<String>> {
+/// About the bytes that a text gains as JSON, where a control character is an escape and a gap in an array is `null`.
+pub(super) fn growth(text: &str) -> usize {
+    let controls = text.bytes().filter(|byte| *byte < b' ' && !byte.is_ascii_whitespace()).count();
+    let gaps = text.as_bytes().windows(2).filter(|pair| matches!(pair, [b',', b','])).count();
+    5 * controls + 4 * gaps
+}
+
+/// The JSON text of each top-level literal, in order, or `None` where one is broken. Empty ones come last. Also returns
+/// whether the limit has left some unread.
+pub(super) fn literals(text: &str) -> (Vec<Option<String>>, bool) {
     let (mut scanner, mut found) = (Scanner::new(text), Vec::new());
     let mut line_end = 0;
     while found.len() < MAX_VALUES
@@ -54,7 +62,7 @@ pub(super) fn literals(text: &str) -> Vec<Option<String>> {
         found.push(Scanner::new(&text[start..]).literal());
     }
     found.sort_by_key(|value| value.as_ref().is_some_and(|value| value.len() <= 2));
-    found
+    (found, scanner.rest().contains(['{', '[']))
 }
 
 fn is_name(c: char) -> bool {

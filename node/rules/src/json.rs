@@ -1,6 +1,7 @@
 //! JSON parsing that builds only the values that rules can read, within a memory budget.
 
 mod borrow;
+mod list;
 mod view;
 
 use std::borrow::Cow;
@@ -9,14 +10,28 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
-pub(super) use self::{borrow::Arenas, view::Json};
+pub(super) use self::{borrow::Arenas, list::has_list, view::Json};
 use super::budget::Budget;
 use super::embedded;
+use super::output::string_size;
 
 /// Estimated bytes of JSON arrays and objects per page.
 pub(super) const MAX_MEMORY: usize = 128 << 20;
 const VALUE_BYTES: usize = 64;
 const OBJECT_BYTES: usize = 640;
+
+/// The estimated bytes of a value in memory. Its texts count with their escapes, since it may be written out.
+pub(super) fn memory_size(value: &Value) -> usize {
+    let inner = match value {
+        Value::String(text) => string_size(text),
+        Value::Array(values) => values.iter().map(memory_size).sum(),
+        Value::Object(members) => {
+            OBJECT_BYTES + members.iter().map(|(name, it)| string_size(name) + memory_size(it)).sum::<usize>()
+        }
+        _ => 0,
+    };
+    VALUE_BYTES + inner
+}
 
 /// The parts of a value to keep. The parser checks the syntax of the rest and skips it.
 #[derive(Debug, Default)]
@@ -106,7 +121,11 @@ pub(super) struct Embedded {
 pub(super) fn parse_embedded(text: &str, memory: &Budget) -> Embedded {
     const FAILED: &str = "cannot parse the selected text as JSON";
     let mut found = Embedded::default();
-    for literal in embedded::literals(text) {
+    let (literals, has_more) = embedded::literals(text);
+    if has_more {
+        found.error = Some("only the first 10,000 objects and arrays of the text were searched; select the value with a `regex`".into());
+    }
+    for literal in literals {
         match literal.map(|json| build(&json, &EVERYTHING, memory)) {
             Some(Ok(value)) => found.values.push(value),
             Some(Err(error)) => found.error = Some(format!("{FAILED}: {error}")),

@@ -7,7 +7,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::html::attribute;
-use super::json::Json;
+use super::json::{Json, has_list};
 use super::{
     document::{Format, Node},
     evaluate::Evaluator,
@@ -170,17 +170,6 @@ fn layout(first: Element<'_>, second: Option<Element<'_>>) -> Layout {
     layout
 }
 
-/// Whether JSON has a list other than one of errors.
-fn has_list(value: &Value) -> bool {
-    match value {
-        Value::Array(_) => true,
-        Value::Object(members) => {
-            members.iter().any(|(name, value)| !name.starts_with("error") && has_list(value))
-        }
-        _ => false,
-    }
-}
-
 fn is_wrapper(node: Element<'_>) -> bool {
     node.value()
         .as_element()
@@ -304,8 +293,7 @@ impl<'a> Evaluator<'a> {
             ..ListingPage::default()
         };
         if document.format == Format::Json && !has_entries {
-            let json = serde_json::from_str(&document.decoded().text);
-            page.has_container = Some(json.is_ok_and(|json| has_list(&json)));
+            page.has_container = Some(has_list(&document.decoded().text));
         }
         if document.format != Format::Html || has_entries && !is_list {
             return page;

@@ -8,6 +8,7 @@ use super::{Scope, forbid};
 use crate::body::read_csv;
 use crate::bound::Bound;
 use crate::budget::Budget;
+use crate::json::memory_size;
 use crate::request::plan::Plan;
 use crate::request::start::{ANY_DAY, MAX_REQUESTS, Start, TOO_MANY, globals};
 use crate::request::values::{End, Step, Values};
@@ -52,10 +53,11 @@ impl Scope {
     pub(super) fn starts(&self, list: &[Yaml]) -> Result<Vec<Start>> {
         let work = Start::budget();
         let room = Budget::new(MAX_START_BYTES, "the requests of `start` have over 256 MiB; split the crawl");
+        let memory = Start::memory();
         let mut total = 0;
         let mut starts = Vec::new();
         for yaml in list {
-            let start = self.start(yaml)?;
+            let start = self.start(yaml, &work, &memory)?;
             let requests =
                 start.requests(globals(ANY_DAY, &self.args), &work).map_err(|cause| yaml.error(cause))?;
             total += requests.len();
@@ -72,7 +74,7 @@ impl Scope {
         Ok(starts)
     }
 
-    fn start(&self, yaml: &Yaml) -> Result<Start> {
+    fn start(&self, yaml: &Yaml, work: &Budget, memory: &Budget) -> Result<Start> {
         if yaml.json().is_string() {
             return Ok(Start {
                 url: self.url(yaml)?,
@@ -89,7 +91,7 @@ impl Scope {
                 ranges.error("expected a mapping such as `{n: {from: 1, to: 9}, city: [Bern, Basel]}`")
             );
         }
-        let variable = |(name, yaml): (&str, _)| Ok((name.into(), self.values(yaml)?));
+        let variable = |(name, yaml): (&str, _)| Ok((name.into(), self.values(yaml, work, memory)?));
         let variables = ranges
             .into_iter()
             .flat_map(Yaml::entries)
@@ -100,7 +102,7 @@ impl Scope {
         let uses: String = uses.filter(|text| text.contains('{')).collect();
         // Its requests would all be the same. A single value is only there to be carried.
         if let Some((name, _)) =
-            variables.iter().find(|(name, values)| self.has_several(values) && !uses.contains(&**name))
+            variables.iter().find(|(name, values)| !uses.contains(&**name) && self.has_several(values, work))
         {
             return Err(
                 yaml.error(format!("`{name}` is not used in the request; add `{{{{ {name} }}}}` to it"))
@@ -116,22 +118,23 @@ impl Scope {
         Ok(Start { url, plan, has_rows, variables })
     }
 
-    fn evaluate(&self, values: &Values) -> std::result::Result<Vec<Value>, String> {
-        values.evaluate(&Variables { own: &globals(ANY_DAY, &self.args), outer: None }, &Start::budget())
+    /// Enough of them to tell none, one and several apart.
+    fn first_values(&self, values: &Values, work: &Budget) -> std::result::Result<Vec<Value>, String> {
+        values.evaluate(2, &Variables { own: &globals(ANY_DAY, &self.args), outer: None }, work)
     }
 
-    fn has_several(&self, values: &Values) -> bool {
-        self.evaluate(values).is_ok_and(|values| values.len() > 1)
+    fn has_several(&self, values: &Values, work: &Budget) -> bool {
+        self.first_values(values, work).is_ok_and(|values| values.len() > 1)
     }
 
-    fn values(&self, yaml: &Yaml) -> Result<Values> {
+    fn values(&self, yaml: &Yaml, work: &Budget, memory: &Budget) -> Result<Values> {
         if yaml.entries().next().is_none() {
             return Ok(Values::List(yaml.list()?.iter().map(|it| self.as_written(it)).collect()));
         }
         yaml.check_keys(&["from", "to", "step", "csv", "column", "each"])?;
         if let Some(name) = yaml.string_at("csv")? {
             forbid(yaml, &["from", "to", "step", "each"], "cannot be next to `csv`; remove one")?;
-            return self.rows(yaml, &name).map(Values::List);
+            return self.rows(yaml, &name, work, memory).map(Values::List);
         }
         forbid(yaml, &["column"], "names a column of a file; add `csv:`")?;
         if let Some(list) = self.expression_at(yaml, "each")? {
@@ -151,7 +154,7 @@ impl Scope {
         }
         let range = Values::Range { from, to: self.end(to)?, step };
         let is_fixed = !yaml.json().to_string().contains("today");
-        if self.evaluate(&range).map_err(|cause| yaml.error(cause))?.is_empty() && is_fixed {
+        if self.first_values(&range, work).map_err(|cause| yaml.error(cause))?.is_empty() && is_fixed {
             return Err(to.error("`to` lies before `from`; swap them"));
         }
         Ok(range)
@@ -167,7 +170,7 @@ impl Scope {
     }
 
     /// The rows of a CSV file, or the cells of one of its columns.
-    fn rows(&self, yaml: &Yaml, name: &str) -> Result<Vec<Value>> {
+    fn rows(&self, yaml: &Yaml, name: &str, work: &Budget, memory: &Budget) -> Result<Vec<Value>> {
         self.needs_version_4();
         let text = self.files.get(name).ok_or_else(|| {
             yaml.error(format!(
@@ -177,13 +180,20 @@ impl Scope {
         let column = yaml.string_at("column")?;
         let mut values = Vec::new();
         let mut names = Vec::new();
-        let add = |mut row: Map<String, Value>| {
+        let add = |row: Map<String, Value>| {
             if names.is_empty() {
                 names.extend(row.keys().cloned());
             }
-            match &column {
-                Some(column) => values.extend(row.remove(column).filter(|cell| !cell.is_null())),
-                None => values.push(row.into()),
+            // Each row repeats the names of the columns.
+            let mut row = Value::Object(row);
+            work.spend(memory_size(&row))?;
+            let value = match &column {
+                Some(column) => row.get_mut(column).map(Value::take).unwrap_or_default(),
+                None => row,
+            };
+            if !value.is_null() {
+                memory.spend(memory_size(&value))?;
+                values.push(value);
             }
             Ok(())
         };

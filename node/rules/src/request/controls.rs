@@ -5,9 +5,17 @@ use std::collections::HashMap;
 
 use ego_tree::NodeRef;
 
+use crate::budget::Budget;
 use crate::content::tag;
 use crate::html::{FormRange, attribute};
 use crate::values::collapse_whitespace;
+
+/// Of a form's default values. That is more than can be sent, because a rule may replace some.
+const MAX_BYTES: usize = 4 << 20;
+const TOO_LARGE: &str =
+    "the form's values are larger than 4 MiB; build the request with `url` and `form` instead";
+/// What an entry costs apart from its text.
+const ENTRY_BYTES: usize = 8;
 
 type Element<'a> = NodeRef<'a, scraper::Node>;
 
@@ -81,7 +89,9 @@ pub(super) fn entries<'a>(
     controls: &[Element<'a>],
     clicked: Option<Element<'a>>,
     charset: &str,
-) -> Vec<(String, String)> {
+    work: &Budget,
+) -> Result<Vec<(String, String)>, &'static str> {
+    let room = Budget::new(MAX_BYTES, TOO_LARGE);
     let key_of = |control: Element<'a>| attribute(control.value(), "name").unwrap_or_default();
     let mut last_checked = HashMap::new();
     for control in controls.iter().filter(|it| input_type(**it) == "radio" && has(**it, "checked")) {
@@ -91,23 +101,37 @@ pub(super) fn entries<'a>(
     for &control in controls {
         let key = key_of(control);
         let value = attribute(control.value(), "value");
-        let mut add = |key: &str, value: &str| entries.push((with_crlf(key), with_crlf(value)));
+        let mut add = |key: &str, value: &str| -> Result<(), &'static str> {
+            // A `select` repeats its name for each option.
+            let bytes = ENTRY_BYTES + key.len() + value.len();
+            room.spend(bytes)?;
+            work.spend(bytes)?;
+            entries.push((with_crlf(key), with_crlf(value)));
+            Ok(())
+        };
         match (name(control), &*input_type(control)) {
             ("input", "image") if clicked == Some(control) => {
                 let prefix = if key.is_empty() { String::new() } else { format!("{key}.") };
-                add(&format!("{prefix}x"), "0");
-                add(&format!("{prefix}y"), "0");
+                add(&format!("{prefix}x"), "0")?;
+                add(&format!("{prefix}y"), "0")?;
             }
             _ if key.is_empty() => {}
-            ("textarea", _) => add(key, &text(control)),
-            ("select", _) => selected(control).iter().for_each(|value| add(key, value)),
-            ("input", "submit") if clicked == Some(control) => add(key, value.unwrap_or("Submit")),
-            (_, "submit") if clicked == Some(control) => add(key, value.unwrap_or_default()),
-            (_, "checkbox") if has(control, "checked") => add(key, value.unwrap_or("on")),
-            (_, "radio") if last_checked.get(key) == Some(&control) => add(key, value.unwrap_or("on")),
+            ("textarea", _) => add(key, &text(control, work)?)?,
+            ("select", _) => {
+                for option in selected(control) {
+                    match attribute(option.value(), "value") {
+                        Some(value) => add(key, value)?,
+                        None => add(key, &collapse_whitespace(&text(option, work)?))?,
+                    }
+                }
+            }
+            ("input", "submit") if clicked == Some(control) => add(key, value.unwrap_or("Submit"))?,
+            (_, "submit") if clicked == Some(control) => add(key, value.unwrap_or_default())?,
+            (_, "checkbox") if has(control, "checked") => add(key, value.unwrap_or("on"))?,
+            (_, "radio") if last_checked.get(key) == Some(&control) => add(key, value.unwrap_or("on"))?,
             (_, "checkbox" | "radio" | "submit" | "image" | "button" | "reset") => {}
-            (_, "hidden") if key.eq_ignore_ascii_case("_charset_") => add(key, charset),
-            (_, kind) => add(key, &sanitized(control, kind, value.unwrap_or_default())),
+            (_, "hidden") if key.eq_ignore_ascii_case("_charset_") => add(key, charset)?,
+            (_, kind) => add(key, &sanitized(control, kind, value.unwrap_or_default()))?,
         }
         let has_text = name(control) == "textarea" || matches!(&*input_type(control), "" | "text" | "search");
         if let Some(direction) = attribute(control.value(), "dirname").filter(|_| has_text && !key.is_empty())
@@ -118,21 +142,27 @@ pub(super) fn entries<'a>(
             add(
                 direction,
                 if stated.is_some_and(|it| it.eq_ignore_ascii_case("rtl")) { "rtl" } else { "ltr" },
-            );
+            )?;
         }
     }
-    entries
+    Ok(entries)
 }
 
 fn with_crlf(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n").replace('\n', "\r\n")
 }
 
-fn text(node: Element<'_>) -> String {
-    node.descendants().filter_map(|node| node.value().as_text()).map(|text| &**text).collect()
+fn text(node: Element<'_>, work: &Budget) -> Result<String, &'static str> {
+    let mut text = String::new();
+    for inner in node.descendants() {
+        let part = inner.value().as_text().map_or("", |part| part);
+        work.spend(1 + part.len())?;
+        text.push_str(part);
+    }
+    Ok(text)
 }
 
-fn selected(select: Element<'_>) -> Vec<String> {
+fn selected(select: Element<'_>) -> Vec<Element<'_>> {
     let options: Vec<_> = select.descendants().filter(|it| name(*it) == "option").collect();
     let is_enabled = |option: &Element<'_>| {
         !has(*option, "disabled")
@@ -146,11 +176,7 @@ fn selected(select: Element<'_>) -> Vec<String> {
     }
     // A disabled prompt stays selected, and so nothing is sent.
     chosen.retain(is_enabled);
-    let value_of = |option: Element<'_>| match attribute(option.value(), "value") {
-        Some(value) => value.to_owned(),
-        None => collapse_whitespace(&text(option)),
-    };
-    chosen.into_iter().map(value_of).collect()
+    chosen
 }
 
 /// The value that an input of this type makes of its attribute.

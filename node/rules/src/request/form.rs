@@ -92,7 +92,7 @@ impl Form {
         let accepted = attribute(form.value(), "accept-charset").unwrap_or_default().split([' ', ',']);
         let encoding = accepted.filter_map(|label| Encoding::for_label(label.as_bytes())).next();
         let encoding = encoding.unwrap_or(document.decoded().encoding).output_encoding();
-        let fields = controls::entries(&controls, clicked, encoding.name());
+        let fields = controls::entries(&controls, clicked, encoding.name(), &document.work)?;
         let password = controls.iter().find(|it| input_type(**it) == "password");
         Ok(Self {
             action: action.map_err(|_| "the form's `action` is not a URL")?,

@@ -12,10 +12,13 @@ use super::values::Values;
 use super::{Planned, Request};
 use crate::Data;
 use crate::budget::Budget;
+use crate::json::{MAX_MEMORY, memory_size};
 use crate::template::Variables;
 
 pub(crate) const MAX_REQUESTS: usize = 100_000;
 pub(crate) const TOO_MANY: &str = "`start` has over 100,000 requests; split the crawl, or use --seeds";
+/// Work for one value of `for`. Beside an empty list, the limit on requests does not bound their number.
+const STEPS_PER_VALUE: usize = 400;
 /// Stands for today when a file is checked.
 pub(crate) const ANY_DAY: Option<NaiveDate> = NaiveDate::from_ymd_opt(2027, 1, 15);
 
@@ -31,7 +34,15 @@ pub(crate) struct Start {
 impl Start {
     /// The work that all entries of a file may do.
     pub(crate) fn budget() -> Budget {
-        Budget::new(10 * crate::budget::MAX_WORK, "the templates in `start` exceeded the work limit")
+        Budget::new(
+            10 * crate::budget::MAX_WORK,
+            "the templates in `start` exceeded the work limit; simplify them, or split the crawl",
+        )
+    }
+
+    /// The memory for the values of one entry, and that for all rows of CSV files.
+    pub(crate) fn memory() -> Budget {
+        Budget::new(MAX_MEMORY, "the values of `for` need over 128 MiB; use fewer or shorter ones")
     }
 
     /// The last variable changes fastest. `globals` are those of the file.
@@ -40,14 +51,25 @@ impl Start {
         globals: Globals,
         work: impl Borrow<Budget>,
     ) -> Result<impl ExactSizeIterator<Item = Result<Planned, String>>, String> {
+        let memory = Self::memory();
         let mut lists = Vec::new();
         let mut count = 1_usize;
         for (name, values) in self.variables.iter().rev() {
-            let values = values.evaluate(&Variables { own: &globals, outer: None }, work.borrow())?;
+            let values = values.evaluate(
+                MAX_REQUESTS + 1,
+                &Variables { own: &globals, outer: None },
+                work.borrow(),
+            )?;
             count = count.saturating_mul(values.len());
             if count > MAX_REQUESTS {
                 return Err(TOO_MANY.into());
             }
+            // No further list could raise the count, so nothing would limit their size.
+            if count == 0 {
+                break;
+            }
+            work.borrow().spend(STEPS_PER_VALUE * values.len())?;
+            memory.spend(values.iter().map(memory_size).sum())?;
             lists.push((name.clone(), values));
         }
         Ok((0..count).map(move |mut rest| {

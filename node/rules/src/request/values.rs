@@ -3,7 +3,6 @@
 use chrono::{Days, Months, NaiveDate};
 use serde_json::Value;
 
-use super::start::MAX_REQUESTS;
 use crate::budget::Budget;
 use crate::convert::json_number;
 use crate::template::{Template, Variables};
@@ -67,25 +66,30 @@ impl End {
 }
 
 impl Values {
-    /// At most one more than [`MAX_REQUESTS`] for a range.
-    pub(crate) fn evaluate(&self, variables: &Variables<'_>, work: &Budget) -> Result<Vec<Value>, String> {
+    /// Only the first `limit` of a list or range. An expression has limits of its own.
+    pub(crate) fn evaluate(
+        &self,
+        limit: usize,
+        variables: &Variables<'_>,
+        work: &Budget,
+    ) -> Result<Vec<Value>, String> {
         match self {
-            Self::List(values) => Ok(values.clone()),
+            Self::List(values) => Ok(values.iter().take(limit).cloned().collect()),
             Self::Computed(template) => match template.evaluate(variables, work)? {
                 Some(Value::Array(values)) => Ok(values),
                 other => Ok(Vec::from_iter(other)),
             },
             Self::Range { from, to, step } => {
-                range(&from.evaluate(variables, work)?, &to.evaluate(variables, work)?, *step)
+                range(&from.evaluate(variables, work)?, &to.evaluate(variables, work)?, *step, limit)
             }
         }
     }
 }
 
-fn range(from: &Value, to: &Value, step: Step) -> Result<Vec<Value>, String> {
+fn range(from: &Value, to: &Value, step: Step, limit: usize) -> Result<Vec<Value>, String> {
     let text = |end: &Value| end.as_str().map_or_else(|| end.to_string(), |text| text.trim().to_owned());
     let (from, to) = (text(from), text(to));
-    let positions = 0..=MAX_REQUESTS as u32;
+    let positions = (0..u32::MAX).take(limit);
     if let (Ok(from), Ok(to)) = (from.parse::<NaiveDate>(), to.parse::<NaiveDate>()) {
         let nth = |n: u32| match step {
             Step::Integer(days) => {

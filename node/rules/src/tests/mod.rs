@@ -1,3 +1,4 @@
+mod bodies;
 mod bounds;
 mod content;
 mod draft;
