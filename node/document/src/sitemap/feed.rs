@@ -49,7 +49,9 @@ impl Entry {
             output.error();
         } else if !address.trim().is_empty() {
             self.has_enclosure = true;
-            (output.on_found)(Found::Enclosure(address));
+            if output.charge(&address) {
+                (output.on_found)(Found::Enclosure(address));
+            }
         }
     }
 

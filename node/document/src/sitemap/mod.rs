@@ -158,6 +158,27 @@ pub fn is_sitemap(file: &[u8]) -> bool {
     }
 }
 
+/// A Markdown file that would take too much memory to parse.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the Markdown has over 2 million line breaks and markup characters, so its links were not read; pass them with --seeds"
+)]
+#[non_exhaustive]
+pub struct TooMuchMarkup;
+
+/// Call this before [`markdown_links`], whose parser builds up to two nodes of 48 bytes for each sign of markup.
+pub fn check_markdown(text: &str) -> Result<(), TooMuchMarkup> {
+    const MAX_SIGNS: usize = 2_000_000;
+    let signs = text.bytes().filter(|byte| b"\n\r*_&\\[]<>!`-+".contains(byte)).count();
+    // Each number of a list can open another list.
+    let numbers = text
+        .as_bytes()
+        .windows(3)
+        .filter(|it| matches!(it, [b'0'..=b'9', b'.' | b')', b' ' | b'\t']))
+        .count();
+    if signs + numbers > MAX_SIGNS { Err(TooMuchMarkup) } else { Ok(()) }
+}
+
 /// The targets of the links in a Markdown file, such as `llms.txt`. They may be relative.
 pub fn markdown_links(text: &str) -> impl Iterator<Item = String> {
     pulldown_cmark::Parser::new(text).filter_map(|event| match event {
@@ -218,18 +239,29 @@ struct Output<'a> {
     on_found: &'a mut dyn FnMut(Found),
     entries: u32,
     alternates: u32,
+    address_bytes: u64,
     errors: u32,
     cap: Option<SitemapCap>,
 }
 
 impl<'a> Output<'a> {
     fn new(limits: &'a SitemapLimits, url: Option<&'a Url>, on_found: &'a mut dyn FnMut(Found)) -> Self {
-        Self { limits, url, on_found, entries: 0, alternates: 0, errors: 0, cap: None }
+        Self { limits, url, on_found, entries: 0, alternates: 0, address_bytes: 0, errors: 0, cap: None }
     }
 
     fn report(&self, format: SitemapFormat, broken: bool) -> SitemapReport {
         let entries = self.entries.saturating_add(self.alternates);
         SitemapReport { format, entries, errors: self.errors, cap: self.cap, broken }
+    }
+
+    /// Returns whether the address is within the limit on bytes. With `xml:base`, addresses can be far longer than their file.
+    fn charge(&mut self, address: &str) -> bool {
+        self.address_bytes += address.len() as u64;
+        if self.address_bytes > self.limits.max_bytes {
+            self.cap = Some(SitemapCap::Bytes);
+            return false;
+        }
+        true
     }
 
     fn entry(&mut self, mut entry: SitemapEntry) {
@@ -242,7 +274,7 @@ impl<'a> Output<'a> {
             self.error();
         } else if self.entries == self.limits.max_entries {
             self.cap = Some(SitemapCap::Entries);
-        } else {
+        } else if self.charge(&entry.loc) {
             self.entries += 1;
             (self.on_found)(Found::Entry(entry));
         }

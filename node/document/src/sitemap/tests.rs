@@ -197,6 +197,29 @@ fn caps() {
     assert_eq!((report.cap, report.errors), (Some(SitemapCap::Errors), 10_000));
 }
 
+#[test]
+fn addresses_that_repeat_a_long_base_count_towards_the_byte_limit() {
+    let base = format!("http://a.test/{}/", "x".repeat(4_000));
+    for entries in [
+        "<entry><link href='a'/></entry>".repeat(9_999),
+        format!("<entry>{}</entry>", "<enclosure url='a'/>".repeat(9_999)),
+    ] {
+        let file = format!("<feed xml:base='{base}'>{entries}</feed>");
+        let mut found = 0;
+        let report =
+            super::read_fetched(file.as_bytes(), None, None, &limits_of(1 << 20), &mut |_| found += 1);
+        assert_eq!((found, report.cap), ((1 << 20) / (base.len() + 1), Some(SitemapCap::Bytes)));
+    }
+}
+
+#[test]
+fn markdown_with_too_much_markup_is_refused() {
+    for markup in ["[", "> ", "1. "] {
+        assert!(super::check_markdown(&markup.repeat(2_000_001)).is_err());
+    }
+    assert!(super::check_markdown(&"- [A page](/docs/a-page.md): What it is.\n".repeat(100_000)).is_ok());
+}
+
 fn limits_of(max_bytes: u64) -> SitemapLimits {
     SitemapLimits { max_bytes, ..SitemapLimits::default() }
 }
