@@ -19,7 +19,7 @@ pub const MAX_CONTENT: usize = 8 << 20;
 const SIGTERM: i32 = 15;
 
 #[derive(Debug, thiserror::Error)]
-#[error("its parser ran out of memory or crashed ({0})")]
+#[error("its parser ran out of memory or crashed ({0}); --warc keeps the file")]
 struct Ended(ExitStatus);
 
 static IS_AVAILABLE: AtomicBool = AtomicBool::new(false);

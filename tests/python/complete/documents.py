@@ -95,3 +95,21 @@ def test_other_documents_get_a_note_and_other_files_do_not():
     body = b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\0\0"
     read(body, kind="application/msword").has(content=None).has_note("only PDF, DOCX")
     read(body).has(content=None, notes=[])
+
+
+def test_a_workbook_that_repeats_a_long_string_is_refused():
+    relations = f"{SCHEMAS}/officeDocument/2006/relationships"
+    relation = f'<Relationships><Relationship Id="r1" Type="{relations}/{{}}" Target="{{}}"/></Relationships>'
+    cells = '<c t="s"><v>0</v></c>' * 3000
+    parts = {
+        "_rels/.rels": relation.format("officeDocument", "xl/workbook.xml"),
+        "xl/workbook.xml": f'<workbook xmlns:r="{relations}"><sheets><sheet name="S" r:id="r1"/></sheets></workbook>',
+        "xl/_rels/workbook.xml.rels": relation.format("worksheet", "worksheets/s.xml"),
+        "xl/sharedStrings.xml": f"<sst><si><t>{'x' * 2**20}</t></si></sst>",
+        "xl/worksheets/s.xml": f"<worksheet><sheetData><row>{cells}</row></sheetData></worksheet>",
+    }
+    file = io.BytesIO()
+    with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, text in parts.items():
+            archive.writestr(name, text)
+    read(file.getvalue()).has(content=None).has_note("256 MiB")

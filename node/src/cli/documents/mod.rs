@@ -44,8 +44,10 @@ fn read(request: Request) -> anyhow::Result<Reply> {
         .spawn(move || _ = sender.send(parse(&file, request)))?;
     match parsed.recv_timeout(TIMEOUT) {
         Ok(reply) => reply,
-        Err(RecvTimeoutError::Timeout) => bail!("it took longer than {} s", TIMEOUT.as_secs()),
-        Err(RecvTimeoutError::Disconnected) => bail!("its parser crashed"),
+        Err(RecvTimeoutError::Timeout) => {
+            bail!("it took longer than {} s; --warc keeps the file", TIMEOUT.as_secs())
+        }
+        Err(RecvTimeoutError::Disconnected) => bail!("its parser crashed; --warc keeps the file"),
     }
 }
 

@@ -12,10 +12,13 @@ use super::escape;
 
 /// Rows times columns of one sheet.
 const MAX_CELLS: usize = 450_000;
+/// Bytes in the cells of all sheets. Any number of cells can name one shared string.
+const MAX_TEXT: usize = 256 << 20;
 
 pub(super) fn to_html(file: &[u8], notes: &mut Vec<String>) -> anyhow::Result<String> {
     let mut workbook = Xlsx::new(Cursor::new(file))?;
     let mut html = String::from("<body>");
+    let mut bytes = 0;
     for sheet in workbook.sheets_metadata().to_vec() {
         if sheet.typ != SheetType::WorkSheet {
             continue;
@@ -25,6 +28,8 @@ pub(super) fn to_html(file: &[u8], notes: &mut Vec<String>) -> anyhow::Result<St
         let mut reader = workbook.worksheet_cells_reader(&sheet.name)?;
         while let Some(cell) = reader.next_cell()? {
             let text = text_of(&cell.get_value().clone().into());
+            bytes += text.len();
+            anyhow::ensure!(bytes <= MAX_TEXT, "its cells have over 256 MiB of text; --warc keeps the file");
             if !text.is_empty() {
                 cells.insert(cell.get_position(), text);
             }
