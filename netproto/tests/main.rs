@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up has failed")]
 
+mod addresses;
 mod calls;
 mod certificates;
 mod claims;
@@ -13,6 +14,7 @@ mod deadlines;
 mod framing;
 mod guard;
 mod headers;
+mod http2;
 mod http3;
 mod peer;
 mod peer_support;

@@ -46,8 +46,8 @@ async fn a_tunnel_for_https() {
             (&b"far"[..], "h2", reused)
         );
     }
+    assert_eq!(proxy.connections(), 1);
     assert_eq!(kind(fetcher.fetch(get("https://other.example/")).await), "proxy");
-    assert_eq!(proxy.connections(), 2);
 }
 
 #[tokio::test]
@@ -119,5 +119,20 @@ async fn a_407_is_the_proxys_failure() {
     for target in ["http://a.test/", "https://a.test/"] {
         let failure = via("http", &proxy, None).fetch(get(target)).await.unwrap_err();
         assert!(failure.kind.as_str() == "proxy" && failure.message.contains("status 407"), "{failure}");
+    }
+}
+
+#[tokio::test]
+async fn the_status_of_a_refused_tunnel_is_reported() {
+    for status in [403, 502, 503] {
+        let proxy = raw(move |mut stream| async move {
+            let head = read_head(&mut stream).await.unwrap();
+            assert!(head.starts_with("CONNECT a.test:443 ") && head.contains("Basic dXNlcjpwdw=="), "{head}");
+            stream.write_all(format!("HTTP/1.1 {status} No\r\n\r\n").as_bytes()).await.unwrap();
+        })
+        .await;
+        let failure = via("http", &proxy, None).fetch(get("https://a.test/secret")).await.unwrap_err();
+        let expected = format!("CONNECT with status {status}");
+        assert!(failure.kind.as_str() == "proxy" && failure.message.contains(&expected), "{failure}");
     }
 }

@@ -7,6 +7,7 @@ use http::HeaderMap;
 use ipnet::IpNet;
 use url::Url;
 
+use super::address_limit::AddressLimit;
 use super::client_identity::ClientIdentity;
 use super::dns::DnsConfig;
 use super::names::Resolve;
@@ -50,6 +51,12 @@ pub struct TransportOptions {
     pub tls_profile: TlsProfile,
     /// The client certificate.
     pub identity: Option<ClientIdentity>,
+    /// How many requests an origin gets at once, if that is known. They divide a connection's flow-control window.
+    #[doc(hidden)]
+    pub per_host: Option<u32>,
+    /// Bounds the requests to each address or proxy.
+    #[doc(hidden)]
+    pub address_limit: Option<AddressLimit>,
 }
 
 /// The configuration of a [`super::Fetcher`].

@@ -1,10 +1,11 @@
 //! DNS lookups with the system configuration: `/etc/hosts`, then the name servers in `/etc/resolv.conf`. The
-//! resolver is created lazily, so fetching from IP addresses needs no configuration.
+//! resolver is created lazily, so fetching from IP addresses needs no configuration, and again when either file changes.
 
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::pin::pin;
-use std::sync::{Arc, LazyLock, OnceLock};
-use std::time::Duration;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::{Either, select};
 use hickory_resolver::TokioResolver;
@@ -23,6 +24,9 @@ use super::{https_record, phase};
 const AAAA_GRACE: Duration = Duration::from_millis(250);
 /// Sockets that a lookup can hold per name server: hickory transmits each of the two queries from up to three.
 const SOCKETS_PER_SERVER: usize = 6;
+const CONFIG_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
+/// How often lookups check whether those have changed.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The DNS share of the descriptor budget.
 static SOCKETS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(BUDGET.dns_sockets));
@@ -60,7 +64,24 @@ impl Default for DnsConfig {
 /// The system's resolver.
 pub(super) struct SystemResolver {
     config: DnsConfig,
-    resolver: OnceLock<Result<Arc<System>, ResolveError>>,
+    loaded: Mutex<Option<Loaded>>,
+}
+
+/// The resolver for one version of the [`CONFIG_FILES`].
+#[derive(Clone)]
+struct Loaded {
+    system: Result<Arc<System>, ResolveError>,
+    versions: [Option<FileVersion>; 2],
+    generation: u64,
+    checked: Instant,
+}
+
+/// A file's inode, size and modification time.
+type FileVersion = (u64, u64, SystemTime);
+
+fn version_of(path: &str) -> Option<FileVersion> {
+    let metadata = std::fs::metadata(path).ok()?;
+    Some((metadata.ino(), metadata.len(), metadata.modified().ok()?))
 }
 
 struct System {
@@ -73,24 +94,47 @@ struct System {
 
 impl SystemResolver {
     pub(super) fn new(config: DnsConfig) -> Self {
-        Self { config, resolver: OnceLock::new() }
+        Self { config, loaded: Mutex::default() }
     }
 
-    fn system(&self) -> Result<Arc<System>, ResolveError> {
-        self.resolver.get_or_init(|| System::new(&self.config).map(Arc::new)).clone()
+    fn current(&self) -> Loaded {
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(loaded) = loaded.as_ref().filter(|loaded| loaded.checked.elapsed() < RECHECK_INTERVAL) {
+            return loaded.clone();
+        }
+
+        let versions = CONFIG_FILES.map(version_of);
+        let checked = Instant::now();
+        // Without name servers, the file may only have been unreadable for lack of a descriptor.
+        let has_servers =
+            |old: &Loaded| old.system.as_ref().is_ok_and(|system| system.without_servers.is_none());
+        let next = match loaded.take() {
+            Some(old) if old.versions == versions && has_servers(&old) => Loaded { checked, ..old },
+            old => Loaded {
+                system: System::new(&self.config).map(Arc::new),
+                versions,
+                generation: old.map_or(0, |old| old.generation + 1),
+                checked,
+            },
+        };
+        loaded.insert(next).clone()
     }
 }
 
 impl Resolve for SystemResolver {
     fn resolve(&self, name: &str) -> Resolving {
-        let system = self.system();
+        let system = self.current().system;
         let name = name.to_owned();
         Box::pin(async move { system?.look_up(&name).await })
     }
 
     fn http3_record(&self, name: &str, port: u16) -> Option<Http3Lookup> {
-        let (system, name) = (self.system().ok()?, name.to_owned());
+        let (system, name) = (self.current().system.ok()?, name.to_owned());
         Some(Box::pin(async move { system.http3_record(&name, port).await }))
+    }
+
+    fn generation(&self) -> u64 {
+        self.current().generation
     }
 }
 

@@ -19,6 +19,7 @@ const CAPACITY: usize = 8192;
 #[derive(Debug, Default)]
 pub(super) struct FailingNames {
     names: HashMap<String, Failing>,
+    generation: u64,
 }
 
 #[derive(Debug)]
@@ -29,6 +30,13 @@ struct Failing {
 }
 
 impl FailingNames {
+    /// Forgets all failures if the name servers have changed.
+    pub(super) fn set_generation(&mut self, generation: u64) {
+        if generation != self.generation {
+            *self = Self { names: HashMap::new(), generation };
+        }
+    }
+
     /// The message of the last failure if it is still remembered.
     pub(super) fn get(&self, name: &str, now: Instant) -> Option<&str> {
         self.names.get(name).filter(|failing| failing.until > now).map(|failing| failing.message.as_str())

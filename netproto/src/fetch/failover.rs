@@ -19,8 +19,9 @@ const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
 pub(super) struct Failover(VecDeque<(IpAddr, u32)>);
 
 impl Failover {
-    /// Alternates between the address families, and puts addresses that `failed` recently last.
-    pub(super) fn new(addresses: Vec<IpAddr>, failed: impl Fn(&IpAddr) -> bool) -> Self {
+    /// Alternates between the address families, and puts those with a recent failure last. `failed` gives its time, so that they
+    /// take turns if all have failed.
+    pub(super) fn new<T: Copy + Ord>(addresses: Vec<IpAddr>, failed: impl Fn(&IpAddr) -> Option<T>) -> Self {
         let mut seen = [0_usize; 2];
         let mut ranked = Vec::with_capacity(addresses.len());
         for address in addresses {
@@ -37,10 +38,14 @@ impl Failover {
         self.0.front().map(|(address, _)| *address)
     }
 
+    pub(super) fn has_others(&self) -> bool {
+        self.0.len() > 1
+    }
+
     /// How much of the time `left` for connecting this attempt gets. An attempt on a proxy includes the proxy's own
     /// connection to the host, so it gets more.
     pub(super) fn timeout(&self, left: Duration, via_proxy: bool) -> Duration {
-        let Some(&(_, timeouts)) = self.0.front().filter(|_| self.0.len() > 1) else { return left };
+        let Some(&(_, timeouts)) = self.0.front().filter(|_| self.has_others()) else { return left };
         match (timeouts, via_proxy) {
             (0, false) => FIRST_ATTEMPT.min(left / 2),
             (0, true) => left / 2,
@@ -51,7 +56,7 @@ impl Failover {
 
     /// Moves on to the next address and returns the one that failed; `None` if there is no other.
     pub(super) fn advance(&mut self, timed_out: bool) -> Option<IpAddr> {
-        if self.0.len() < 2 {
+        if !self.has_others() {
             return None;
         }
         let (address, timeouts) = self.0.pop_front()?;
@@ -69,7 +74,7 @@ mod tests {
     #[test]
     fn families_alternate_and_slow_addresses_get_another_turn() {
         let [bad, a, b, six] = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "::1"].map(|it| it.parse().unwrap());
-        let mut failover = Failover::new(vec![a, bad, b, six], |address| *address == bad);
+        let mut failover = Failover::new(vec![a, bad, b, six], |address| (*address == bad).then_some(1));
         for (address, seconds, hangs) in
             [(a, 1, true), (six, 1, false), (b, 1, true), (bad, 1, false), (a, 2, false), (b, 10, true)]
         {

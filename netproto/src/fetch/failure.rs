@@ -11,6 +11,8 @@ use super::tls_message;
 
 /// The message for a proxy's 407.
 pub(super) const PROXY_AUTH_REQUIRED: &str = "the proxy requires a valid user name and password (status 407)";
+/// The message for any other answer to CONNECT that is not a success.
+pub(super) const TUNNEL_REFUSED: &str = "the proxy did not open a tunnel to the site";
 
 /// Why an exchange produced no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -162,6 +164,9 @@ pub(super) fn classify(error: &reqwest::Error, phase: Phase, via_proxy: bool) ->
     if innermost == "tunnel error: proxy authorization required" {
         return (FailureKind::Proxy, PROXY_AUTH_REQUIRED.to_owned());
     }
+    if innermost == "tunnel error: unsuccessful" {
+        return (FailureKind::Proxy, TUNNEL_REFUSED.to_owned());
+    }
     let kind = kind.unwrap_or(match phase {
         Phase::Queued | Phase::Dns => FailureKind::DnsFailure,
         Phase::Connect => FailureKind::Connect,
@@ -176,16 +181,16 @@ pub(super) fn classify(error: &reqwest::Error, phase: Phase, via_proxy: bool) ->
     (kind, innermost)
 }
 
-/// Whether an HTTP/2 server has refused the request unprocessed (RFC 9113 8.7), as it does with the streams that exceed a limit
-/// which the client did not know yet.
-pub(super) fn is_refused_stream(error: &reqwest::Error) -> bool {
-    let mut is_refused = false;
+/// Whether an HTTP/2 server has declined the request without processing it (RFC 9113 8.7). `h2` gives the error of a GOAWAY
+/// only to the streams above the last one that the frame names.
+pub(super) fn is_unprocessed(error: &reqwest::Error) -> bool {
+    let mut is_unprocessed = false;
     walk(error, &mut |error| {
-        if let Some(error) = error.downcast_ref::<h2::Error>() {
-            is_refused |= error.is_remote() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
+        if let Some(error) = error.downcast_ref::<h2::Error>().filter(|error| error.is_remote()) {
+            is_unprocessed |= error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM);
         }
     });
-    is_refused
+    is_unprocessed
 }
 
 /// Visits an error and its causes, including those wrapped in an I/O error.

@@ -11,8 +11,9 @@ use http::header::{self, HeaderValue};
 use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep, sleep_until};
-use url::{Host, Url};
+use url::{Host, Position, Url};
 
+use super::address_limit::{AddressLimit, Destination};
 use super::body::{BodyReceiver, Cut, Limits};
 use super::config::{ConfigError, Deadlines, FetcherConfig, TransportOptions};
 use super::dns::SystemResolver;
@@ -23,11 +24,11 @@ use super::http3::{Http3, Route};
 use super::intermediates::{self, Intermediates};
 use super::names::{Names, Resolve};
 use super::overflow::{Diversion, Overflow};
-use super::phase::Progress;
+use super::phase::{Phase, Progress};
 use super::read::{Chunks, LARGE_BODIES, LargeBodyPermit, read_body};
 use super::send::Sending;
 use super::timings::Timings;
-use super::transport::Transport;
+use super::transport::{Connection, Transport};
 use super::{redirect, shortage, tls};
 
 /// Redirects followed when downloading an intermediate certificate.
@@ -50,7 +51,8 @@ struct Shared {
     names: Names,
     guard: AddressGuard,
     headers: HeaderMap,
-    via_proxy: bool,
+    proxy: Option<Destination>,
+    address_limit: Option<AddressLimit>,
     large_bodies: Arc<Semaphore>,
 }
 
@@ -75,19 +77,29 @@ impl Fetcher {
         };
         let proxy_host = config.proxy.as_ref().and_then(Url::host_str).map(str::to_ascii_lowercase);
         let table = config.static_names.clone();
-        let names = Names::new(table, resolver, guard.clone(), proxy_host, config.dns.concurrency);
+        let names = Names::new(
+            table,
+            resolver,
+            guard.clone(),
+            proxy_host,
+            config.dns.concurrency,
+            options.address_limit.clone(),
+        );
         let intermediates = Arc::new(Intermediates::new());
         let tls =
             tls::client_config(config.ca_pem.as_deref(), config.http, options, Arc::clone(&intermediates))?;
         let shared = Shared {
             http3: Http3::new(&config, options, &tls, &names, &guard)?,
-            transport: Transport::new(&config, names.clone(), tls)?,
+            transport: Transport::new(&config, options, names.clone(), tls)?,
             intermediates,
             connect_bound: config.connect_bound,
             names,
             guard,
             headers: default_headers(&config.user_agent, config.headers)?,
-            via_proxy: config.proxy.is_some(),
+            proxy: config
+                .proxy
+                .map(|url| Destination::Proxy(url[Position::BeforeHost..Position::AfterPort].into())),
+            address_limit: options.address_limit.clone(),
             large_bodies: Arc::new(Semaphore::new(LARGE_BODIES)),
         };
         Ok(Self { shared: Arc::new(shared) })
@@ -99,7 +111,7 @@ impl Fetcher {
         let literal = match url.host()? {
             Host::Ipv4(address) => IpAddr::V4(address),
             Host::Ipv6(address) => IpAddr::V6(address),
-            Host::Domain(_) if self.shared.via_proxy => return None,
+            Host::Domain(_) if self.shared.proxy.is_some() => return None,
             Host::Domain(name) => {
                 let found = tokio::time::timeout(timeout, self.shared.names.addresses(name)).await;
                 return found.ok()?.ok()?.iter().map(IpAddr::to_canonical).min();
@@ -109,8 +121,9 @@ impl Fetcher {
     }
 
     /// Sends one request. Redirects are not followed. The request is retried only if it fails before any
-    /// response, in two cases: once if the server had closed a pooled connection (RFC 9112 9.3.1), and over
-    /// TCP if discovered HTTP/3 fails. If no file descriptor is free to connect, it waits for one, for up to the total deadline.
+    /// response, in three cases: once if the server had closed a pooled connection (RFC 9112 9.3.1), up to three times if it
+    /// declines the request unprocessed, and over TCP if discovered HTTP/3 fails.
+    /// If no file descriptor is free to connect, it waits for one, for up to the total deadline.
     ///
     /// Dropping the future cancels the exchange. A user name and password in the URL are not sent.
     ///
@@ -134,7 +147,7 @@ impl Fetcher {
         self.send(request, Bytes::new(), sent).await
     }
 
-    /// As [`Fetcher::fetch_notifying`], with a request body. The same two cases repeat a request of any method.
+    /// As [`Fetcher::fetch_notifying`], with a request body. The same cases repeat a request of any method.
     ///
     /// # Errors
     /// As [`Fetcher::fetch`].
@@ -278,7 +291,9 @@ impl Fetcher {
         let fetched = self.receive(request, head, body, sleep).await;
         let intact = |fetched: &Fetched| !matches!(fetched.truncated, Some(Cut::Incomplete | Cut::Framing));
         http3.report(&request.url, fetched.as_ref().is_ok_and(intact));
-        fetched.map(Some)
+        let fetched = fetched?;
+        slot.release(&fetched);
+        Ok(Some(fetched))
     }
 
     async fn over_tcp(
@@ -289,7 +304,8 @@ impl Fetcher {
         missing_issuer: &mut Option<Url>,
     ) -> Result<Fetched, FetchFailure> {
         let Request { ref url, deadlines, .. } = **request;
-        let Shared { ref transport, ref names, via_proxy, .. } = *self.shared;
+        let Shared { ref transport, ref names, .. } = *self.shared;
+        let via_proxy = self.shared.proxy.is_some();
         let connect_bound = self.shared.connect_bound.saturating_add(spent);
         let mut connection = transport
             .connection(url)
@@ -297,20 +313,30 @@ impl Fetcher {
             .map_err(|error| fail(FailureKind::InvalidRequest, error.to_string(), Timings::default()))?;
 
         let started = Instant::now() - spent;
-        let client = &connection.client;
-        let sending = Sending { request, client, names, via_proxy, connect_bound, started, sent };
+        let sending = Sending { request, transport, names, via_proxy, connect_bound, started, sent };
         let mut sleep = pin!(sleep_until(started + deadlines.first_byte.min(deadlines.total)));
         let mut progress = Progress::new(started + spent);
-        let mut head = sending.head(&progress, sleep.as_mut()).await;
-        if matches!(head, Err((FailureKind::Reset, _))) && progress.may_resend() {
-            progress = Progress::new(Instant::now());
-            head = sending.head(&progress, sleep.as_mut()).await;
+        if let Some(limit) = &self.shared.address_limit
+            && let Some(destination) = self.destination(url, &connection)
+        {
+            progress.queue_for(limit, destination).await;
+        }
+        let head = sending.head(&mut connection, &mut progress, sleep.as_mut()).await;
+        let dialled = progress.failover(std::mem::take);
+        if dialled.current().is_some() {
+            *connection.addresses() = dialled;
         }
         let mut timings = progress.timings(started);
-        let response = head.map_err(|(kind, message)| {
-            *missing_issuer = progress.missing_issuer();
-            fail(kind, format!("{message} ({})", exchange::shown(url)), timings)
-        })?;
+        let response = match head {
+            Ok(response) => response,
+            Err((kind, message)) => {
+                *missing_issuer = progress.missing_issuer();
+                if progress.phase().0 == Phase::Waiting && kind.counts_against_host() && !via_proxy {
+                    self.avoid_address(&connection);
+                }
+                return Err(fail(kind, format!("{message} ({})", exchange::shown(url)), timings));
+            }
+        };
         timings.first_byte = Some(progress.phase().1.elapsed());
         let started = started + progress.queued();
 
@@ -335,9 +361,32 @@ impl Fetcher {
         let head = Head { parts, length, remote_addr, tls: progress.take_tls(), timings, started };
         let fetched = self.receive(request, head, body, sleep).await?;
         if fetched.truncated.is_none() {
-            transport.release(connection);
+            transport.release(connection, url, &fetched);
         }
         Ok(fetched)
+    }
+
+    /// Where a request goes, if that is known without a lookup.
+    fn destination(&self, url: &Url, connection: &Connection) -> Option<Destination> {
+        if let Some(proxy) = &self.shared.proxy {
+            return Some(proxy.clone());
+        }
+        let address = match url.host()? {
+            Host::Ipv4(address) => IpAddr::V4(address),
+            Host::Ipv6(address) => IpAddr::V6(address),
+            Host::Domain(_) => connection.addresses().current()?,
+        };
+        Some(address.into())
+    }
+
+    /// Sends the host's next request to its next address. This one may have been processed, so the caller decides on a retry.
+    fn avoid_address(&self, connection: &Connection) {
+        let addresses = connection.addresses();
+        let Some(address) = addresses.current() else { return };
+        self.shared.names.demote(address);
+        if addresses.has_others() {
+            connection.retire();
+        }
     }
 
     /// Reads the body under its caps and deadlines, which are the same for all transports.

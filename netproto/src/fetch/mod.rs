@@ -9,6 +9,7 @@
 //! | `fetcher`, `exchange` | One exchange; request and response types |
 //! | `send`, `read`, `deadline` | Sending and receiving, with timeouts |
 //! | `budget`, `pool`, `transport` | Descriptor budget; pool policy; HTTP/1.1 and HTTP/2 connections |
+//! | `address_limit`, `window` | Requests per address; flow-control windows |
 //! | `http3`, `alt_svc`, `https_record` | HTTP/3 and its discovery |
 //! | `phase`, `timings` | Tracking connection phases inside the HTTP library |
 //! | `guard` | Refused addresses, ports and schemes (pure) |
@@ -21,6 +22,7 @@
 //! | `redirect`, `retry_after`, `link_header` | Header parsers (pure) |
 //! | `cookies` | The cookie jar |
 
+mod address_limit;
 pub mod alt_svc;
 mod body;
 mod budget;
@@ -56,8 +58,11 @@ mod tls_message;
 mod tls_profile;
 mod transport;
 mod trust;
+mod window;
 mod written;
 
+#[doc(hidden)]
+pub use address_limit::AddressLimit;
 pub use body::{Cut, Limits, MAX_CODINGS, decode_body};
 pub use client_identity::{ClientIdentity, IdentityError};
 pub use config::{ConfigError, Deadlines, FetcherConfig, Http3Mode, HttpVersions, MinRate, TransportOptions};
@@ -73,3 +78,5 @@ pub use static_names::{BadStaticName, StaticNames};
 pub use timings::Timings;
 pub use tls::{TlsInfo, tls_config};
 pub use tls_profile::TlsProfile;
+#[doc(hidden)]
+pub use transport::spare_requests;

@@ -13,13 +13,14 @@ use lru::LruCache;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::address_limit::AddressLimit;
 use super::failing_names::FailingNames;
 use super::failover::Failover;
 use super::guard::AddressGuard;
 use super::phase::{self, Phase};
 use super::static_names::StaticNames;
 
-/// Addresses that are remembered as having failed to connect.
+/// Addresses that are remembered as having failed before a response.
 const MAX_DEMOTED: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 /// How long such an address is tried last.
 const DEMOTION: Duration = Duration::from_secs(10 * 60);
@@ -48,6 +49,12 @@ pub trait Resolve: Send + Sync + 'static {
     /// Looks up the HTTPS records of the origin with this name and port. `None`, the default, skips the lookup.
     fn http3_record(&self, _name: &str, _port: u16) -> Option<Http3Lookup> {
         None
+    }
+
+    /// A number that changes with the name servers. The failures of earlier ones are then forgotten.
+    #[doc(hidden)]
+    fn generation(&self) -> u64 {
+        0
     }
 }
 
@@ -87,10 +94,12 @@ struct Shared {
     /// The proxy's host name. The operator chose it, so the address guard does not apply.
     unguarded: Option<String>,
     failing: Mutex<FailingNames>,
-    /// When connecting to an address last failed.
+    /// When a request to an address last failed.
     demoted: Mutex<LruCache<IpAddr, Instant>>,
     /// Bounds look-ups in flight.
     permits: Semaphore,
+    /// `None` behind a proxy, which counts as one destination whatever its addresses are.
+    address_limit: Option<AddressLimit>,
 }
 
 impl Names {
@@ -100,11 +109,14 @@ impl Names {
         guard: AddressGuard,
         unguarded: Option<String>,
         concurrency: usize,
+        address_limit: Option<AddressLimit>,
     ) -> Self {
         let failing = Mutex::default();
         let demoted = Mutex::new(LruCache::sparse(MAX_DEMOTED));
         let permits = Semaphore::new(concurrency.clamp(1, Semaphore::MAX_PERMITS));
-        Self { shared: Arc::new(Shared { table, resolver, guard, unguarded, failing, demoted, permits }) }
+        let address_limit = address_limit.filter(|_| unguarded.is_none());
+        let shared = Shared { table, resolver, guard, unguarded, failing, demoted, permits, address_limit };
+        Self { shared: Arc::new(shared) }
     }
 
     /// Makes later connections try `address` after the other addresses of its host.
@@ -139,6 +151,11 @@ impl reqwest::dns::Resolve for Names {
                 Some(next) => Some(next),
                 None => shared.first_address(name.as_str()).await?,
             };
+            if let (Some(limit), Some(address), Some(progress)) =
+                (&shared.address_limit, address, phase::current())
+            {
+                progress.queue_for(limit, address.into()).await;
+            }
             // Port 0 stands for the port of the URL.
             let addresses = address.into_iter().map(|address| SocketAddr::new(address, 0));
             Ok(Box::new(addresses) as reqwest::dns::Addrs)
@@ -160,7 +177,7 @@ impl Shared {
 
     fn order(&self, addresses: Vec<IpAddr>) -> Failover {
         Failover::new(addresses, |address| {
-            self.demoted().peek(address).is_some_and(|at| at.elapsed() < DEMOTION)
+            self.demoted().peek(address).copied().filter(|at| at.elapsed() < DEMOTION)
         })
     }
 
@@ -178,12 +195,17 @@ impl Shared {
     }
 
     async fn look_up(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
+        let generation = self.resolver.generation();
+        self.failing().set_generation(generation);
         if let Some(message) = self.failing().get(name, Instant::now()) {
             let message = format!("{message} (remembered)");
             return Err(ResolveError { kind: ResolveErrorKind::Failed, message });
         }
         let _permit = phase::queue_for_dns(&self.permits, 1).await;
         let answer = self.resolver.resolve(name).await;
+        if self.resolver.generation() != generation {
+            return answer;
+        }
         let mut failing = self.failing();
         match &answer {
             Err(error) if matches!(error.kind, ResolveErrorKind::Failed | ResolveErrorKind::Timeout) => {

@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use url::Url;
 
+use super::address_limit::{AddressLimit, AddressPermit, Destination};
 use super::failover::Failover;
 use super::timings::Timings;
 use super::tls::TlsInfo;
@@ -28,7 +29,7 @@ tokio::task_local! {
 /// The phase that an exchange is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Waiting for a DNS lookup permit. The host does not cause this delay, so no deadline runs.
+    /// Waiting for a DNS lookup permit or for the limit per address. The host does not cause this delay, so no deadline runs.
     Queued,
     /// Addresses of a name.
     Dns,
@@ -57,6 +58,7 @@ struct State {
     unprocessed: bool,
     queued: Option<Duration>,
     failover: Failover,
+    permit: Option<AddressPermit>,
     missing_issuer: Option<Url>,
     rejection: Option<String>,
     tls_info: Option<TlsInfo>,
@@ -92,10 +94,35 @@ impl Progress {
             unprocessed: false,
             queued: None,
             failover: Failover::default(),
+            permit: None,
             missing_issuer: None,
             rejection: None,
             tls_info: None,
         })))
+    }
+
+    /// The progress of another try, which takes over the permit and the time spent in queues.
+    pub(super) fn for_resend(&self) -> Arc<Self> {
+        let next = Self::new(Instant::now());
+        next.state().permit = self.state().permit.take();
+        next.state().queued = self.state().queued;
+        next
+    }
+
+    /// Waits until `limit` allows a request to `destination`, with the deadlines paused. The permit replaces any other.
+    pub(super) async fn queue_for(&self, limit: &AddressLimit, destination: Destination) {
+        let phase = {
+            let mut state = self.state();
+            if state.permit.as_ref().is_some_and(|permit| permit.destination == destination) {
+                return;
+            }
+            state.permit = None;
+            state.phase
+        };
+        self.enter(Phase::Queued);
+        let permit = limit.acquire(destination).await;
+        self.state().permit = Some(permit);
+        self.enter(phase);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -124,10 +151,14 @@ impl Progress {
         self.state().unprocessed = true;
     }
 
-    /// Whether a request that was reset deserves another try: it was not processed, or its connection may have been stale.
-    pub(super) fn may_resend(&self) -> bool {
+    pub(super) fn is_unprocessed(&self) -> bool {
+        self.state().unprocessed
+    }
+
+    /// Whether the request went out on a connection that was open before, which the server may have closed meanwhile.
+    pub(super) fn may_be_stale(&self) -> bool {
         let state = self.state();
-        state.phase == Phase::Waiting && (state.unprocessed || !state.opened)
+        state.phase == Phase::Waiting && !state.opened
     }
 
     /// Why the server's certificate was rejected.

@@ -77,6 +77,21 @@ impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
         (Slot { pool: self, key, shared, counted: true, _permit: permit }, connection)
     }
 
+    pub(super) fn free_slots(&self) -> usize {
+        self.slots.available_permits()
+    }
+
+    /// Closes the pooled connections of the origins that have had no request for `unused`.
+    pub(super) fn close_unused(&self, unused: Duration) {
+        let mut state = self.state();
+        while let Some((key, oldest)) = state.origins.peek_lru()
+            && oldest.used.elapsed() > unused
+        {
+            let key = key.clone();
+            state.remove(&key);
+        }
+    }
+
     /// Closes the pooled connections of the origins that match.
     pub(super) fn close(&self, matches: impl Fn(&K) -> bool) {
         let State { origins, pooled, .. } = &mut *self.state();
@@ -176,7 +191,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
         connection
     }
 
-    /// Withdraws the shared connection, if this request used it: the origin no longer multiplexes.
+    /// Withdraws the shared connection, if this request used it. The origin's next request opens another.
     pub(super) fn unshare(&self) {
         if self.shared {
             self.pool.state().remove(&self.key);

@@ -8,7 +8,7 @@ use dolomedes_netproto::fetch::{Fetcher, FetcherConfig, StaticNames};
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::Barrier;
 
-use super::server::Step::{Close, Control, Meet, Reset, Send};
+use super::server::Step::{Close, Control, Meet, OnlyFirst, Reset, Send};
 use super::server::{Quic, force, forced, frame, head, ok, request, trusting};
 use crate::support::{Authority, config, get, kind, url};
 
@@ -45,6 +45,15 @@ async fn a_connection_that_the_server_ends_is_replaced() {
         }
         assert_eq!((server.connections().len(), server.requests()), (2, requests));
     }
+}
+
+#[tokio::test]
+async fn a_server_that_takes_one_request_per_connection_serves_all() {
+    let authority = Authority::new(&[]);
+    let server = Quic::start(&authority, |_| vec![OnlyFirst, ok()]);
+    let fetcher = forced(trusting(&authority));
+    let all = try_join_all((0..32).map(|_| fetcher.fetch(request(server.port)))).await.unwrap();
+    assert!(all.iter().all(|it| it.body == "quic"));
 }
 
 #[tokio::test]

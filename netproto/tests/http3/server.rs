@@ -17,6 +17,8 @@ pub(crate) enum Step {
     /// Sends this on the control stream.
     Control(Vec<u8>),
     Meet(Arc<tokio::sync::Barrier>),
+    /// Rejects the request unless it is the first of its connection.
+    OnlyFirst,
     Reset(u32),
     Close(u32),
     Stall,
@@ -112,6 +114,8 @@ impl Quic {
                         Step::Flood(bytes) => while stream.write_all(&bytes).await.is_ok() {},
                         Step::Control(bytes) => drop(control.lock().await.write_all(&bytes).await),
                         Step::Meet(barrier) => _ = barrier.wait().await,
+                        Step::OnlyFirst if stream.id().index() == 0 => {}
+                        Step::OnlyFirst => return stream.reset(0x10b_u32.into()).unwrap(),
                         Step::Reset(code) => stream.reset(code.into()).unwrap(),
                         Step::Close(code) => connection.close(code.into(), b""),
                         Step::Stall => std::future::pending().await,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::Http3;
 use super::dial::{Link, State};
 use super::fault::{Cause, Fault};
 use super::message::Message;
@@ -21,6 +22,7 @@ use crate::fetch::timings::Timings;
 const RECHECK: Duration = Duration::from_millis(100);
 
 pub(super) struct Attempt<'a> {
+    pub(super) http3: &'a Http3,
     pub(super) request: &'a Outgoing,
     pub(super) sent: &'a (dyn Fn() + Send + Sync),
     pub(super) link: &'a Link,
@@ -41,6 +43,15 @@ impl Attempt<'_> {
             State::Connecting | State::Early(_) => return Ok(None),
             State::Closed(fault) => return Err(fault),
         };
+        let address = session.quic.remote_address().ip();
+        let mut permit = None;
+        if let Some(limit) = &self.http3.address_limit {
+            let _not_idle = session.begin_request();
+            let since = Instant::now();
+            permit = Some(limit.acquire(address.into()).await);
+            self.started += since.elapsed();
+        }
+
         let (since, deadlines) = (Instant::now(), self.request.deadlines);
         let (end, kind) = std::cmp::min_by_key(
             (since + deadlines.first_byte, FailureKind::FirstByteTimeout),
@@ -48,11 +59,17 @@ impl Attempt<'_> {
             |(end, _)| *end,
         );
         let answer = timeout_at(end, self.exchange(&session, early)).await;
-        let (parts, message) = answer.unwrap_or_else(|_| {
+        let answer = answer.unwrap_or_else(|_| {
             // The server may have restarted, and QUIC need not signal that.
             session.retire();
             Err(Fault::new(kind, "the response took too long"))
-        })?;
+        });
+        if answer.as_ref().is_err_and(|fault| fault.cause == Cause::Other && fault.kind.counts_against_host())
+        {
+            self.http3.names.demote(address);
+        }
+        let (parts, mut message) = answer?;
+        message.permit = permit;
         let head = Head {
             parts,
             length: message.remaining,

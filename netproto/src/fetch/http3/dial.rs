@@ -19,6 +19,7 @@ use crate::fetch::deadline::within;
 use crate::fetch::exchange::Request;
 use crate::fetch::failure::{FailureKind, kind_of_lookup};
 use crate::fetch::phase::{Phase, Progress};
+use crate::fetch::window::Window;
 
 /// How long a handshake with 0-RTT data may take before an ordinary one replaces it.
 const EARLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,16 +43,26 @@ pub(in crate::fetch) struct Link {
     state: watch::Receiver<State>,
     pub(super) progress: Arc<Progress>,
     pub(super) dialled: Instant,
+    pub(in crate::fetch) window: Window,
 }
 
 impl Link {
     /// Starts connecting, under the deadlines of `request`.
-    pub(super) fn dial(http3: Arc<Http3>, request: &Request, route: Route) -> Self {
+    pub(super) fn dial(http3: Arc<Http3>, request: &Request, route: Route, window: Window) -> Self {
         let (sender, state) = watch::channel(State::Connecting);
         let dialled = Instant::now();
-        let link = Self { state, progress: Progress::new(dialled), dialled };
+        let link = Self { state, progress: Progress::new(dialled), dialled, window: window.clone() };
         let (url, progress) = (request.url.clone(), Arc::clone(&link.progress));
-        let dial = Dial { http3, url, route, deadlines: request.deadlines, progress, dialled, state: sender };
+        let dial = Dial {
+            http3,
+            url,
+            route,
+            window,
+            deadlines: request.deadlines,
+            progress,
+            dialled,
+            state: sender,
+        };
         tokio::spawn(async move {
             tokio::select! {
                 () = dial.state.closed() => {}
@@ -86,6 +97,7 @@ struct Dial {
     http3: Arc<Http3>,
     url: Url,
     route: Route,
+    window: Window,
     deadlines: Deadlines,
     progress: Arc<Progress>,
     dialled: Instant,
@@ -123,11 +135,12 @@ impl Dial {
             None => return Err(Fault::new(FailureKind::InvalidUrl, "the URL has no host")),
         };
         let mut addresses = self.http3.names.order(addresses);
-        let end = Instant::now() + self.bounded(self.deadlines.connect);
+        let mut end = Instant::now() + self.bounded(self.deadlines.connect);
         let mut early = self.http3.early_data && self.route.promising;
         let mut first = None;
         while let Some(address) = addresses.current().filter(|_| Instant::now() < end) {
-            let limit = addresses.timeout(end - Instant::now(), false);
+            let left = end - Instant::now();
+            let limit = addresses.timeout(left, false);
             let address = SocketAddr::new(address.to_canonical(), self.route.port);
             let fault = match self.attempt(address, &name, limit, std::mem::take(&mut early)).await {
                 Ok(Some(opened)) => return Ok(opened),
@@ -135,8 +148,15 @@ impl Dial {
                 Err(fault) => fault,
             };
             let timed_out = fault.kind == FailureKind::ConnectTimeout;
-            if !timed_out && fault.kind != FailureKind::Connect {
+            // The caller repairs a chain that lacks a certificate.
+            if self.progress.missing_issuer().is_some() {
                 return Err(fault);
+            }
+            if !timed_out && fault.kind != FailureKind::Connect {
+                // This address has answered, so its error says most, and the time of its handshake was not spent connecting.
+                self.http3.names.demote(address.ip());
+                end = Instant::now() + self.bounded(left);
+                first = None;
             }
             first.get_or_insert(fault);
             if addresses.advance(timed_out).is_none() {
@@ -169,7 +189,7 @@ impl Dial {
         limit: Duration,
         early: bool,
     ) -> Result<Option<Opened>, Fault> {
-        let connecting = self.http3.endpoints.connect(address, name, &self.progress);
+        let connecting = self.http3.endpoints.connect(address, name, &self.window, &self.progress);
         self.progress.enter(Phase::Connect);
         let connecting = connecting.map_err(|error| Fault::new(FailureKind::Connect, error))?;
         let resumed = if early { connecting.into_0rtt() } else { Err(connecting) };

@@ -15,13 +15,12 @@ use quinn::{
 
 use crate::fetch::config::ConfigError;
 use crate::fetch::phase::{self, Progress};
-use crate::fetch::transport::STREAM_WINDOW;
+use crate::fetch::window::Window;
 
 /// A quiet connection is pinged this often, which tells a slow server from a dead path.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A connection that receives nothing for this long is lost, as with HTTP/2.
 const MAX_IDLE_MILLIS: u32 = 30_000;
-const CONNECTION_WINDOW: u32 = 16 * STREAM_WINDOW;
 /// A lost first packet is sent again after three times this.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// The control stream, two for QPACK, and room for extensions.
@@ -39,12 +38,16 @@ pub(super) struct Endpoints {
 impl Endpoints {
     pub(super) fn new(tls: rustls::ClientConfig) -> Result<Self, ConfigError> {
         let tls = QuicClientConfig::try_from(tls).map_err(|error| ConfigError::Tls(error.to_string()))?;
+        Ok(Self { config: quinn::ClientConfig::new(Arc::new(tls)), by_family: Mutex::default() })
+    }
+
+    fn config(&self, window: &Window) -> quinn::ClientConfig {
         let mut transport = quinn::TransportConfig::default();
         transport
             .keep_alive_interval(Some(PING_INTERVAL))
             .max_idle_timeout(Some(VarInt::from_u32(MAX_IDLE_MILLIS).into()))
-            .stream_receive_window(STREAM_WINDOW.into())
-            .receive_window(CONNECTION_WINDOW.into())
+            .stream_receive_window(window.stream.into())
+            .receive_window(window.connection.into())
             .initial_rtt(INITIAL_RTT)
             .max_concurrent_uni_streams(MAX_SERVER_STREAMS.into())
             .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -52,9 +55,9 @@ impl Endpoints {
             .datagram_receive_buffer_size(None)
             // Requests are small, so larger outgoing packets would gain nothing.
             .mtu_discovery_config(None);
-        let mut config = quinn::ClientConfig::new(Arc::new(tls));
+        let mut config = self.config.clone();
         config.transport_config(Arc::new(transport));
-        Ok(Self { config, by_family: Mutex::default() })
+        config
     }
 
     /// Starts a handshake, whose TLS details are noted in `progress`.
@@ -62,10 +65,11 @@ impl Endpoints {
         &self,
         address: SocketAddr,
         name: &str,
+        window: &Window,
         progress: &Arc<Progress>,
     ) -> io::Result<Connecting> {
         let connect =
-            |endpoint: &Endpoint| progress.poll(|| endpoint.connect_with(self.config.clone(), address, name));
+            |endpoint: &Endpoint| progress.poll(|| endpoint.connect_with(self.config(window), address, name));
         let mut by_family = self.by_family.lock().unwrap_or_else(PoisonError::into_inner);
         let endpoint = &mut by_family[usize::from(address.is_ipv6())];
         let connecting = match endpoint.as_ref().map(connect) {

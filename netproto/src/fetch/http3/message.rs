@@ -11,6 +11,7 @@ use url::Position;
 use super::bounded::Stream;
 use super::fault::Fault;
 use super::session::Session;
+use crate::fetch::address_limit::AddressPermit;
 use crate::fetch::body::Cut;
 use crate::fetch::exchange::{Outgoing, Request};
 use crate::fetch::failure::FailureKind;
@@ -31,6 +32,7 @@ pub(in crate::fetch) struct Message {
     /// The method or status rules out a body.
     bodiless: bool,
     overlong: bool,
+    pub(super) permit: Option<AddressPermit>,
     _in_flight: Arc<()>,
 }
 
@@ -51,7 +53,7 @@ impl Message {
         }
         let _ = stream.finish().await;
         let bodiless = request.method == Method::HEAD;
-        Ok(Self { stream, session, remaining: None, bodiless, overlong: false, _in_flight })
+        Ok(Self { stream, session, remaining: None, bodiless, overlong: false, permit: None, _in_flight })
     }
 
     pub(super) async fn response_head(&mut self) -> Result<Parts, Fault> {

@@ -33,23 +33,24 @@ use self::endpoint::Endpoints;
 use self::fault::{Cause, Fault};
 use self::message::Message;
 pub(super) use self::origins::Route;
+use super::address_limit::AddressLimit;
 use super::config::{ConfigError, FetcherConfig, Http3Mode, HttpVersions, TransportOptions};
 use super::exchange::{Head, Outgoing, Request, origin, shown};
 use super::failure::{FailureKind, FetchFailure};
 use super::guard::AddressGuard;
 use super::names::Names;
+use super::send::MAX_TRIES;
 use super::tls;
 use super::transport::QuicSlot;
 
 /// How long requests wait for a QUIC handshake before they use TCP. The handshake then continues in the background.
 const HEAD_START: Duration = Duration::from_millis(200);
-/// Tries of a request that the server declines without processing it.
-const MAX_TRIES: usize = 4;
 
 /// The HTTP/3 client of one fetcher.
 pub(super) struct Http3 {
     endpoints: Endpoints,
     names: Names,
+    address_limit: Option<AddressLimit>,
     /// `None` if HTTP/3 is forced.
     discovery: Option<Arc<Discovery>>,
     early_data: bool,
@@ -82,6 +83,7 @@ impl Http3 {
         Ok(Some(Arc::new(Self {
             endpoints: Endpoints::new(tls::for_quic(tls, options.early_data))?,
             names: names.clone(),
+            address_limit: options.address_limit.clone(),
             discovery,
             early_data: options.early_data,
             idle_timeout: config.idle_timeout,
@@ -131,7 +133,7 @@ impl Http3 {
         request: &Outgoing,
         sent: &(dyn Fn() + Send + Sync),
         route: Route,
-        slot: &mut QuicSlot,
+        slot: &mut QuicSlot<'_>,
         mut started: Instant,
         missing_issuer: &mut Option<Url>,
     ) -> Result<Option<(Head, Message)>, FetchFailure> {
@@ -140,13 +142,16 @@ impl Http3 {
         let (mut tries, mut opened, mut resent) = (0, false, false);
         loop {
             tries += 1;
-            let link = slot.link(|| {
+            let dial = |window| {
                 opened = true;
-                Link::dial(Arc::clone(self), request, route)
-            });
+                Link::dial(Arc::clone(self), request, route, window)
+            };
+            // A server that takes one request per connection would keep declining those that share one.
+            let link = if tries > 2 { slot.isolated_link(dial) } else { slot.link(dial) };
             let yield_at = (!self.is_forced()).then(|| link.dialled + head_start);
             let allow_early = tries == 1 && request.method.is_safe();
-            let mut attempt = Attempt { request, sent, link, opened, started, yield_at, allow_early };
+            let mut attempt =
+                Attempt { http3: self, request, sent, link, opened, started, yield_at, allow_early };
             let fault = match attempt.run().await {
                 Ok(Some((head, _)))
                     if head.parts.status == StatusCode::MISDIRECTED_REQUEST && !self.is_forced() =>
