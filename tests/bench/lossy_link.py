@@ -97,6 +97,27 @@ def crawl(args: argparse.Namespace, home: Path, version: str) -> float:
     return seconds
 
 
+def compare_with_curl(args: argparse.Namespace, home: Path) -> None:
+    (home / "www/file.bin").write_bytes(random.randbytes(args.file_mib << 20))
+    fetch = [args.binary.resolve(), *f"fetch --body --resolve a.test={FAR} --allow-net {FAR}/32 --ca-file cert.pem".split()]
+    commands = {
+        "curl": f"curl --silent --http2 --noproxy * --resolve a.test:443:{FAR} --cacert cert.pem".split(),
+        "HTTP/2": [*fetch, "--http", "2"],
+        "HTTP/3": [*fetch, "--http", "3"],
+    }
+    times: dict[str, list[float]] = {name: [] for name in commands}
+    for _ in range(args.rounds):
+        for name, command in commands.items():
+            started = time.monotonic()
+            done = subprocess.run([*command, "https://a.test/file.bin"], cwd=home, capture_output=True)
+            times[name].append(time.monotonic() - started)
+            if done.stdout != (home / "www/file.bin").read_bytes():
+                sys.exit(f"{name} did not get the file: {done.stderr.decode()}")
+    for name, seconds in times.items():
+        median = statistics.median(seconds)
+        print(f"median: {name} {median:.2f} s ({median / statistics.median(times['curl']):.0%})")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("binary", type=Path, help="the dolomedes binary")
@@ -107,6 +128,7 @@ def main() -> None:
     parser.add_argument("--loss", type=float, default=2, help="percentage of packets lost in each direction")
     parser.add_argument("--tcp-congestion", default="cubic", help="TCP's congestion control")
     parser.add_argument("--rounds", type=int, default=3, help="crawls per protocol")
+    parser.add_argument("--file-mib", type=int, help="instead of crawling, download one file of this size beside curl")
     args = parser.parse_args()
     if ISOLATED not in os.environ:
         os.execvpe("unshare", ["unshare", "--net", sys.executable, *sys.argv], {**os.environ, ISOLATED: "1"})
@@ -118,6 +140,8 @@ def main() -> None:
         with subprocess.Popen(["caddy", "run"], cwd=home, env=env, stderr=log) as caddy:
             try:
                 wait_for_caddy(Path(log.name))
+                if args.file_mib:
+                    return compare_with_curl(args, home)
                 rounds = [(crawl(args, home, "2"), crawl(args, home, "3")) for _ in range(args.rounds)]
             finally:
                 caddy.kill()

@@ -137,7 +137,11 @@ impl Meter {
         let lag =
             |sink: &dolomedes_sink::sink::SinkStatus| format!(", {} lag {}", sink.name, HumanCount(sink.lag));
         let lags: String = watch.sinks().iter().skip(1).map(lag).collect();
-        let limit = watch.bottleneck().map(|cause| format!(", limited by {cause}")).unwrap_or_default();
+        let limit = match (watch.tail(), watch.bottleneck()) {
+            (Some(tail), _) => format!(", {tail}"),
+            (None, Some(cause)) => format!(", limited by {cause}"),
+            (None, None) => String::new(),
+        };
         let counters = watch.counters();
         let errors: Vec<String> =
             stats.errors().iter().map(|(kind, count)| format!("{kind} {count}")).collect();

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::ensure;
 use dolomedes_crawl::{
-    config::resolve as internal,
+    config::{DEFAULT_CONCURRENCY, resolve as internal},
     crawl::{self, Summary, Watch},
 };
 use dolomedes_options::{Every, file, options::MergeDefaults as _};
@@ -129,7 +129,12 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
 /// If the state or the output cannot be opened or written. Nothing acknowledged is lost, and the same call resumes once
 /// the cause is fixed.
 pub async fn run(config: CrawlConfig, watch: Arc<Watch>, stop: CancellationToken) -> anyhow::Result<Summary> {
-    crawl::run(over(config, defaults()?), watch, stop).await
+    let mut config = over(config, defaults()?);
+    // A concurrency that the program has set after resolving its options is the maximum too.
+    if config.run.concurrency != DEFAULT_CONCURRENCY {
+        config.network.transport.address_limit = None;
+    }
+    crawl::run(config, watch, stop).await
 }
 
 #[cfg(test)]

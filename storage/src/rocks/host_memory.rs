@@ -2,8 +2,13 @@
 
 use std::path::Path;
 
-/// The limit in bytes, if it is known. `read` returns the text of a file.
-pub(super) fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+/// The limit in bytes, if it is known.
+pub fn memory_limit() -> Option<u64> {
+    limit(|path| std::fs::read_to_string(path).ok())
+}
+
+/// `read` returns the text of a file.
+fn limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let info = read(Path::new("/proc/meminfo"))?;
     let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let mut limit = total.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1_024);

@@ -32,6 +32,8 @@ use crate::{
     file,
 };
 
+#[doc(hidden)]
+pub use self::host_memory::memory_limit;
 pub use crate::compat::rocks::*;
 pub use options::RocksOptions;
 pub use write_stats::WriteStats;

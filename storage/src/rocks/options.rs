@@ -42,7 +42,7 @@ impl RocksOptions {
     /// The defaults for a cluster node. Its block cache may grow to an eighth of the memory of the machine or cgroup.
     pub fn for_server() -> Self {
         let defaults = Self::default();
-        let memory = super::host_memory::limit(|path| std::fs::read_to_string(path).ok());
+        let memory = super::memory_limit();
         let share = memory.and_then(|bytes| usize::try_from(bytes / 8).ok()).unwrap_or(0);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {

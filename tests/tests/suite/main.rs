@@ -24,6 +24,7 @@ mod jobs;
 mod kit;
 mod locks;
 mod mini;
+mod open_web;
 mod operations;
 mod politeness;
 mod python;

@@ -15,11 +15,12 @@ pub use dolomedes_browser::Pool as Browsers;
 use dolomedes_rules::Content;
 use dolomedes_sink::sink::{SinkConfig, SinkSettings};
 
+pub(crate) use self::run::MAX_CONCURRENCY;
 pub use self::{
     job::JobSpec,
     network::{NetworkConfig, USER_AGENT},
     render::{RenderConfig, browsers},
-    run::{Reach, RunConfig},
+    run::{DEFAULT_CONCURRENCY, Reach, RunConfig},
 };
 
 /// The resolved configuration of a crawl.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use dolomedes_items::RuleVersion;
+use dolomedes_netproto::fetch::AddressLimit;
 use dolomedes_options::{
     ChangeBy, CrawlOptions, JobOptions, PolitenessBy, document::Validator, file, options::MergeDefaults as _,
     redact,
@@ -122,6 +123,13 @@ pub fn job(
         shards <= run.concurrency,
         "each shard needs a request of its own; raise --concurrency to {shards}"
     );
+    let mut network = network(&options.network)?;
+    // A browser adds the requests for a page's resources.
+    network.transport.per_host =
+        Some(if render.is_enabled { run.per_host.saturating_mul(4) } else { run.per_host });
+    if options.concurrency.is_none() {
+        network.transport.address_limit = Some(AddressLimit::new(run.concurrency as usize));
+    }
     Ok(CrawlConfig {
         data_dir,
         fresh: false,
@@ -133,7 +141,7 @@ pub fn job(
         job: JobSpec::new(seeds, options, render.is_enabled, out),
         render,
         run,
-        network: network(&options.network)?,
+        network,
         output: OutputConfig { json: false, quiet: true, hosts: false },
     })
 }

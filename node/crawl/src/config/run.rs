@@ -7,7 +7,9 @@ use dolomedes_raft::command::rounds::Schedule;
 use super::bounds::{bounded, deadline, positive};
 use crate::politeness::RejectionRules;
 
-const MAX_CONCURRENCY: u32 = 4_096;
+/// Without `--concurrency`: the requests that a crawl starts with, and the most for one address or proxy.
+pub const DEFAULT_CONCURRENCY: u32 = 64;
+pub(crate) const MAX_CONCURRENCY: u32 = 4_096;
 
 /// The options that widen or narrow the scope, beyond what is stored with a crawl.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +61,7 @@ pub struct RunConfig {
     pub delay_ms: u64,
     /// Maximum concurrent requests per host.
     pub per_host: u32,
-    /// Maximum concurrent requests.
+    /// Concurrent requests at the start. That is also the maximum, unless the transport limits the requests per address.
     pub concurrency: u32,
     /// Longest Crawl-delay that is obeyed, in milliseconds.
     pub max_crawl_delay_ms: u64,
@@ -141,7 +143,7 @@ impl RunConfig {
                 .map_err(|error| anyhow::anyhow!("--follow-action needs a regular expression: {error}"))?,
             delay_ms: options.delay.unwrap_or(1_000),
             per_host: bounded("--per-host", options.per_host, 1, MAX_CONCURRENCY)?,
-            concurrency: bounded("--concurrency", options.concurrency, 64, MAX_CONCURRENCY)?,
+            concurrency: bounded("--concurrency", options.concurrency, DEFAULT_CONCURRENCY, MAX_CONCURRENCY)?,
             max_crawl_delay_ms: options.max_crawl_delay.unwrap_or(60_000),
             max_pages: positive("--max-pages", options.max_pages)?,
             max_bytes: positive("--max-bytes", options.max_bytes)?,

@@ -1,7 +1,14 @@
 //! Watches the responses of a crawl for signs that its result is not what the user wants, and says so.
 
+use std::{
+    num::NonZeroUsize,
+    sync::{Mutex, PoisonError},
+};
+
+use dolomedes_document::url::host_key;
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_sink::record::PageRecord;
+use lru::LruCache;
 
 use crate::{
     credentials::Credentials,
@@ -13,20 +20,38 @@ use crate::{
     status::reporter::Reporter,
 };
 
+const MAX_HELD_WARNINGS: NonZeroUsize = NonZeroUsize::new(16_384).unwrap();
+
 pub(crate) struct Advice {
     reporter: Reporter,
     preferences: Preferences,
     twins: Twins,
+    /// Warnings about the sitemaps of hosts that have not responded yet.
+    held: Mutex<LruCache<String, String>>,
 }
 
 impl Advice {
     pub(crate) fn new(reporter: Reporter, folds_twins: bool) -> Self {
-        Self { reporter, preferences: Preferences::new(), twins: Twins::new(folds_twins) }
+        Self {
+            reporter,
+            preferences: Preferences::new(),
+            twins: Twins::new(folds_twins),
+            held: Mutex::new(LruCache::sparse(MAX_HELD_WARNINGS)),
+        }
+    }
+
+    /// Warns when `host` responds. The sitemaps of a dead host are no further loss.
+    pub(crate) fn warn_of_sitemaps_if_alive(&self, host: &str, text: String) {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner).put(host.to_owned(), text);
     }
 
     /// Takes any response, with the crawl's credentials if it has changed a cookie.
     pub(crate) fn on_response(&self, plan: &Plan<'_>, response: &Fetched, credentials: Option<&Credentials>) {
         let url = plan.requested();
+        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner).pop(host_key(url).as_ref());
+        if let Some(text) = held {
+            self.reporter.warn("sitemaps", text);
+        }
         // A seed's preference is the user's choice.
         if !plan.work.task.is_seed()
             && let Some(text) = self.preferences.observe(url, &response.headers)

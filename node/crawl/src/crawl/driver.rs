@@ -3,6 +3,7 @@
 
 mod bottleneck;
 mod claims;
+mod headroom;
 mod keys;
 mod permits;
 mod requests;
@@ -15,6 +16,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use dolomedes_netproto::fetch::AddressLimit;
 use dolomedes_options::clock::{Clock, rfc3339_ms};
 use dolomedes_raft::{
     command::{Command, Consumer, LeaseRef, NewMessage, QueueId, QueueState, Reply},
@@ -80,6 +82,8 @@ struct TaskRef {
 /// Drives one job until it ends or is stopped.
 pub(super) struct Driver {
     pub scheduler: HostScheduler,
+    /// Present if the concurrency may grow.
+    pub address_limit: Option<AddressLimit>,
     pub stages: Arc<Stages>,
     pub preflight: Arc<Preflight>,
     pub frontier: Frontier,
@@ -188,6 +192,7 @@ impl Run {
     /// Runs to the end, then drops everything but the finisher.
     async fn run(mut self) -> (anyhow::Result<End>, Finisher) {
         let ended = self.until_end().await;
+        self.driver.stages.reporter.warn_of_dead_seeds();
         (ended, self.driver.finisher)
     }
 
@@ -324,6 +329,9 @@ impl Run {
                 if let Some(info) = info {
                     self.driver.watch.set_counters(info.counters);
                     let hosts = info.waiting_keys + info.leased_keys;
+                    // A host whose URLs are all delayed is not among those.
+                    let tail = self.driver.scheduler.tail(hosts + info.counters.delayed, now);
+                    self.driver.watch.set_tail(tail);
                     self.last_read = fresh_index.map(|index| (index, hosts));
                     self.driver.scheduler.rebalance(hosts, self.driver.frontier.crawlers(), now);
                 }
@@ -343,6 +351,13 @@ impl Run {
             Event::Sent { host } => self.driver.scheduler.handle_sent(host, now),
             Event::Grouped { host, group } => self.driver.scheduler.handle_group(host, group, now),
             Event::Robots { host, key, fetched, sitemaps } => {
+                if let Some(times) = fetched.times {
+                    self.driver.scheduler.handle_times(host, times, now);
+                }
+                if let Some(wait_ms) = fetched.free_retry_ms {
+                    self.driver.scheduler.postpone_robots(host, wait_ms, now);
+                    return Ok(());
+                }
                 if !sitemaps.is_empty() {
                     self.sitemaps.insert(key, sitemaps);
                 }
@@ -356,6 +371,9 @@ impl Run {
             }
             Event::RobotsGivenUp { host } => self.driver.scheduler.handle_robots_given_up(host, now),
             Event::Visited { host, lease, work, visited } => {
+                if let Some(times) = visited.times {
+                    self.driver.scheduler.handle_times(host, times, now);
+                }
                 if let Some(feedback) = visited.feedback {
                     self.driver.scheduler.handle_feedback(host, feedback);
                 }
@@ -442,18 +460,8 @@ impl Run {
     fn housekeep(&mut self, due: Instant) {
         let now = self.driver.clock.now_ms();
         let lag_ms = u64::try_from(due.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.driver.scheduler.set_portion(self.driver.watch.control().portion());
-        let before = self.driver.scheduler.slots();
-        self.driver.scheduler.review(lag_ms, now);
-        let slots = self.driver.scheduler.slots();
-        if slots != before {
-            tracing::debug!(slots, before, lag_ms, "concurrency changed");
-        }
+        self.review_load(lag_ms, now);
         self.refresh_watch(now);
-        // In a cluster, one node's waits say little about the job.
-        if let Frontier::Embedded(_) = self.driver.frontier {
-            self.driver.watch.set_bottleneck(self.meter.review(&self.driver.stages.slot_times));
-        }
         if self.driver.watch.control().take_requeued() {
             self.has_changed_queue = true;
             self.driver.scheduler.want_claim(now);

@@ -39,13 +39,13 @@ pub use self::{
     single::{Single, SinglePage, Step},
 };
 use crate::{
-    config::CrawlConfig,
+    config::{CrawlConfig, MAX_CONCURRENCY},
     links::actions,
     middleware::{
         BoxFuture,
         attempts::{self, Attempts},
     },
-    model::job::JOB,
+    model::{job::JOB, overload::Overload},
     politeness::PolitenessRules,
     reconcile::{self, Reconciler},
     stages::{
@@ -332,6 +332,7 @@ async fn work_on(
                 .filter(|_| has_rounds),
             requester,
             retries: Retries::new(run, embedded && config.seed_file.is_none() && watch.counters().units == 0),
+            overload: Overload::new(),
             redirects: Redirects::new(run, rules.clone(), reporter.clone(), !embedded),
             renderer: config.render.is_enabled.then(|| Renderer::for_crawl(config, &rules)),
             extractor: extractor.clone(),
@@ -385,6 +386,15 @@ async fn work_on(
         let mut scheduler = HostScheduler::new(limits);
         scheduler.set_rejection_rules(config.run.breaker);
         scheduler.set_identity(identity);
+        scheduler.set_retry_delay(run.retry_delay_ms);
+        let address_limit = config.network.transport.address_limit.clone();
+        if address_limit.is_some() {
+            scheduler.limit.allow_growth(MAX_CONCURRENCY as usize);
+        }
+        // A budget for the whole crawl is spread over all hosts, not spent on the first ones.
+        if run.max_pages.is_none() && run.max_bytes.is_none() {
+            scheduler.prefer_warm_hosts();
+        }
         // Leased URLs can take a crawl past a byte budget, and use up a page budget ahead of better ones.
         if [run.max_bytes, run.max_bytes_per_host, run.max_pages, run.max_pages_per_host] == [None; 4] {
             scheduler.enable_prefetch();
@@ -409,6 +419,7 @@ async fn work_on(
         let (restart, stop) = (restart(frontier.clone()), stop.clone());
         let driver = Driver {
             scheduler,
+            address_limit,
             stages,
             preflight,
             frontier,

@@ -16,7 +16,7 @@ use url::Url;
 use super::visit::Stages;
 use crate::{
     links::rules::Source,
-    model::{cause::Cause, shortfall::Kind, task::LeasedTask},
+    model::{bottleneck::Bottleneck, cause::Cause, shortfall::Kind, task::LeasedTask},
     politeness::FetchResult,
     robots::RobotsVerdict,
     stages::{
@@ -98,12 +98,20 @@ impl Preflight {
         pause: Duration,
         sent: &(dyn Fn() + Send + Sync),
     ) -> (RobotsFetched, Vec<NewMessage>) {
-        let Stages { requester, retries, extractor, links, reporter, .. } = &*self.stages;
+        let Stages { requester, retries, extractor, links, reporter, overload, advice, slot_times, .. } =
+            &*self.stages;
+        let started = reporter.now_ms();
         let mut fetched = if links.ignore_robots && !links.sitemaps {
             requester.probe(host, sent).await
         } else {
             requester.robots(host, previous, pause, sent).await
         };
+        slot_times.add(Bottleneck::Site, Duration::from_millis(reporter.now_ms().saturating_sub(started)));
+        if let Some(kind) = fetched.cause.as_ref().and_then(|cause| cause.kind)
+            && let Some(wait_ms) = overload.free_retry(host, kind, started)
+        {
+            return (RobotsFetched { free_retry_ms: Some(wait_ms), ..fetched }, Vec::new());
+        }
         if let Some(vendor) = fetched.challenge {
             let text = format!(
                 "the robots.txt of {host} is a bot challenge of {vendor}, so its rules and sitemaps are unknown; ask its owner for access"
@@ -120,8 +128,10 @@ impl Preflight {
                 // The pages of a host that does not respond have shortfalls of their own.
                 if matches!(fetched.result, FetchResult::Response { .. }) {
                     self.lose_sitemaps(host, &text).await;
+                    reporter.warn("sitemaps", text);
+                } else {
+                    advice.warn_of_sitemaps_if_alive(host, text);
                 }
-                reporter.warn("sitemaps", text);
             }
             match fetched.result {
                 FetchResult::Response { .. } => fetched.cause = None,

@@ -90,12 +90,16 @@ impl Scraper {
     pub fn new(config: &CrawlConfig, shared: Option<SharedHosts>, clock: Clock) -> anyhow::Result<Self> {
         let is_alone = shared.is_none();
         let hosts = shared.unwrap_or_default();
-        let mut requester = Requester::new(&config.network, false, config.run.retry_delay_ms, clock)?;
+        // Scrapes have a concurrency of their own.
+        let mut network = config.network.clone();
+        network.transport.address_limit = None;
+        network.transport.per_host = network.transport.per_host.filter(|_| !is_alone);
+        let mut requester = Requester::new(&network, false, config.run.retry_delay_ms, clock)?;
         requester.share_robots(&hosts, &config.network);
         Ok(Self {
             requester,
             renderer: Renderer::new(config.render.clone(), &config.network),
-            network: config.network.clone(),
+            network,
             robots: Robots::default(),
             delay: Duration::from_millis(config.run.delay_ms),
             max_crawl_delay: Duration::from_millis(config.run.max_crawl_delay_ms),

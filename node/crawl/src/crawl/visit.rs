@@ -30,6 +30,8 @@ use crate::{
         cause::Cause,
         challenge,
         error_code::{ErrorCode, NotRequested},
+        exchange_times::ExchangeTimes,
+        overload::Overload,
         revisit::Revisit,
         shortfall::Kind,
         task::LeasedTask,
@@ -72,6 +74,7 @@ pub(crate) struct Stages {
     pub large_bodies: Option<LargeBodies>,
     pub requester: Requester,
     pub retries: Retries,
+    pub overload: Overload,
     pub redirects: Redirects,
     /// `None` if no page is rendered.
     pub renderer: Option<Renderer>,
@@ -149,6 +152,11 @@ impl Stages {
             let started = Instant::now();
             let mut reply = ranges::send_whole(&self.requester, call, sent).await;
             self.slot_times.add(Bottleneck::Site, started.elapsed());
+            let times = Some(ExchangeTimes::of(&reply.result));
+            if let Some(again) = self.free_retry(&plan, &reply, started) {
+                let feedback = Some(self.requester.feedback(&work.url, &reply));
+                return Visited { host: Some(FetchResult::Abandoned), feedback, times, ..again.into() };
+            }
             draft.streamed = reply.streamed.take();
             s2_send::note_reply(&reply, &plan, &mut draft, &self.reporter);
             if let Ok(response) = &reply.result {
@@ -179,9 +187,22 @@ impl Stages {
                 Err(again) => again.into(),
             };
             feedback.trust = plan.revisit.trust;
-            Visited { host: visited.host.or(Some(host)), feedback: Some(feedback), ..visited }
+            Visited { host: visited.host.or(Some(host)), feedback: Some(feedback), times, ..visited }
         });
         attempt.scope(visit).await
+    }
+
+    /// A retry that costs no attempt, if the crawl's own load has made the request time out.
+    fn free_retry(&self, plan: &Plan<'_>, reply: &Reply, started: Instant) -> Option<Again> {
+        let failure = reply.result.as_ref().err()?;
+        // Another method than GET is never sent more often than `--max-attempts` says.
+        if plan.request().method.is_some() {
+            return None;
+        }
+        let started = self.reporter.now_ms().saturating_sub(s2_send::millis(started.elapsed()));
+        let after_ms = self.overload.free_retry(&plan.work.task.url, failure.kind, started)?;
+        Stats::add(&self.reporter.stats().retries, 1);
+        Some(Again { after_ms, ..Again::now("overload") })
     }
 
     /// Completes a URL without a request, because of robots.txt or the state of its host. `cause` is the host's last failure.
@@ -560,6 +581,9 @@ impl Stages {
         let Finding { end, mut response, rendered, mut links, mut reading, file } = finding;
         if plan.is_links_only() {
             return Box::pin(self.recorder.keep_links(plan, end, links)).await;
+        }
+        if plan.work.task.is_seed() && end.is_unreachable() {
+            self.reporter.watch.dead_seeds.count();
         }
         draft.page.outcome = end.outcome().as_str().into();
         draft.page.error = end.error().map(ErrorCode::text);

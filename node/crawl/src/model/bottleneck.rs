@@ -13,6 +13,10 @@ pub(crate) enum Bottleneck {
     CrawlDelay,
     Retries,
     Concurrency,
+    Network,
+    Address,
+    OpenFiles,
+    Memory,
     Site,
     Browser,
     Extraction,
@@ -28,6 +32,10 @@ impl fmt::Display for Bottleneck {
             Self::CrawlDelay => "the site's Crawl-delay",
             Self::Retries => "waits for retries",
             Self::Concurrency => "--concurrency",
+            Self::Network => "the network",
+            Self::Address => "requests per address",
+            Self::OpenFiles => "open files",
+            Self::Memory => "memory",
             Self::Site => "the site's response time",
             Self::Browser => "rendering",
             Self::Extraction => "extraction",
@@ -56,6 +64,7 @@ impl Waits {
 
     /// The longest wait. Call it at regular intervals.
     pub(crate) fn review(&mut self) -> Option<Bottleneck> {
+        self.0.retain(|(_, time)| *time >= Duration::from_micros(1));
         let (longest, _) = *self.0.iter().max_by_key(|(_, time)| *time)?;
         for (_, time) in &mut self.0 {
             *time = *time * 3 / 4;
@@ -84,10 +93,10 @@ pub(crate) fn explain(
     of_visits: Option<Bottleneck>,
     cpu: f64,
 ) -> Option<Bottleneck> {
-    use Bottleneck::{Concurrency, Cpu, Disk, Site};
+    use Bottleneck::{Concurrency, Cpu, Disk, Network, Site};
     match of_loop? {
-        Concurrency | Site | Disk if cpu >= BUSY_CPU => Some(Cpu),
-        Concurrency | Site if of_visits.is_some_and(|cause| cause != Site) => of_visits,
+        Concurrency | Network | Site | Disk if cpu >= BUSY_CPU => Some(Cpu),
+        Concurrency | Network | Site if of_visits.is_some_and(|cause| cause != Site) => of_visits,
         _ => of_loop,
     }
 }

@@ -14,7 +14,7 @@ pub(super) const ROBOTS_REMEDY: &str =
 #[derive(Clone, Debug)]
 pub struct Cause {
     /// `None`: the server responded.
-    kind: Option<FailureKind>,
+    pub(crate) kind: Option<FailureKind>,
     pub(crate) text: String,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn remedy(kind: FailureKind) -> Option<&'static str> {
         }
         Kind::Connect => "check that the server is running and that the scheme and port are right",
         Kind::ConnectTimeout => "check the address and firewalls, or raise --connect-timeout",
-        Kind::Proxy => "check the address and password in --proxy",
+        Kind::Proxy => "check --proxy, and that the proxy can and may reach the site",
         Kind::Tls => {
             "check the server's TLS setup; for a private CA pass --ca-file, for a server without TLS use http://"
         }

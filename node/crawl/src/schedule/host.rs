@@ -11,6 +11,7 @@ use dolomedes_raft::command::{LeaseRef, MessageId, PolitenessUpdate};
 
 use super::{
     demand::Demand,
+    due::{Class, Entry},
     host_state::{HostState, Session},
     scheduler::SchedulerLimits,
     weight::HealthSignal,
@@ -62,6 +63,12 @@ pub(crate) struct Host {
     pub(crate) more_asked: bool,
     /// Whether the host has ever responded, to this node or to an earlier owner.
     pub(crate) answered: bool,
+    /// Whether its last request under this lease got a response.
+    pub(crate) is_warm: bool,
+    /// How long that request took.
+    pub(crate) last_request_ms: u32,
+    /// When it timed out, even if that has cost no attempt.
+    pub(crate) timed_out_at: Option<u64>,
     /// Up to two workers that got a rejection or no response since the host last responded. Two show that the fault is
     /// the host's.
     pub(crate) rejected_workers: Vec<u64>,
@@ -69,8 +76,8 @@ pub(crate) struct Host {
     pub(crate) leaving: bool,
     /// See [`crate::schedule::scheduler::HostScheduler::set_run`].
     pub(crate) run: u64,
-    /// Its time and turn in the scheduler's `due` set.
-    pub(crate) due: Option<(u64, u64)>,
+    /// Its place among the scheduler's due hosts.
+    pub(crate) due: Option<(Class, Entry)>,
 }
 
 impl Host {
@@ -94,6 +101,21 @@ impl Host {
     /// Whether it has no URL queued, in flight or being claimed.
     pub(crate) fn is_done(&self) -> bool {
         self.queue.is_empty() && self.in_flight == 0 && !self.more_asked
+    }
+
+    /// Whether it has failed, and has never responded.
+    pub(crate) fn is_dead(&self) -> bool {
+        !self.answered && (self.timed_out_at.is_some() || self.failures() > 0)
+    }
+
+    /// Requests in a row without a usable response. The throttle does not count those that fail at a proxy.
+    pub(crate) fn failures(&self) -> u32 {
+        match &self.robots {
+            Robots::Known(verdict) | Robots::Fetching(Some(verdict)) => {
+                verdict.failures().max(self.pace.failures())
+            }
+            Robots::Unknown | Robots::Fetching(None) => self.pace.failures(),
+        }
     }
 
     /// Whether the breaker for 403 and 429 allows only a probe.
@@ -138,7 +160,8 @@ impl Host {
             FetchResult::Response { .. } => HealthSignal::Answer,
             FetchResult::Failed => HealthSignal::Silence { known },
         };
-        self.answered |= matches!(result, FetchResult::Response { .. });
+        self.is_warm = matches!(result, FetchResult::Response { .. });
+        self.answered |= self.is_warm;
         if signal == HealthSignal::Answer {
             self.rejected_workers.clear();
             return Some(signal);

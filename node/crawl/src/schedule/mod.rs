@@ -2,7 +2,9 @@
 
 mod claim_size;
 pub(crate) mod concurrency;
+pub(crate) mod dead_hosts;
 mod demand;
+mod due;
 pub(crate) mod host;
 pub(crate) mod host_state;
 pub(crate) mod scheduler;

@@ -5,6 +5,7 @@
 //! [`HostScheduler::claim_plan`] and [`HostScheduler::next_timeout`].
 
 mod claims;
+mod classes;
 mod feedback;
 mod groups;
 mod leases;
@@ -15,7 +16,7 @@ mod steps;
 mod waits;
 
 use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
+    collections::{BTreeSet, HashMap, HashSet, VecDeque},
     sync::Arc,
 };
 
@@ -30,6 +31,8 @@ pub use self::steps::{ClaimPlan, HostId, LeaseUpdate, Returned, Start};
 use super::{
     claim_size::ClaimSize,
     concurrency::ConcurrencyLimit,
+    dead_hosts::DeadHosts,
+    due::{Class, DueHosts},
     host::{Host, MAX_LOCAL_HOLD_MS, Robots},
     host_state::Identity,
     share::Share,
@@ -83,13 +86,15 @@ pub struct HostScheduler {
     limits: SchedulerLimits,
     hosts: HashMap<HostId, Host>,
     by_key: HashMap<Bytes, HostId>,
-    /// Hosts with work and a free slot, by the time of their next request. The middle number breaks ties round-robin.
-    due: BTreeSet<(u64, u64, HostId)>,
+    due: DueHosts,
+    prefers_warm: bool,
+    dead: DeadHosts,
+    /// The dead hosts with a request in flight. Each has only one.
+    retrying: HashSet<HostId>,
     /// Hosts that may need more URLs.
     refills: BTreeSet<HostId>,
     /// Memory of all hosts at the last [`Self::review`].
     host_bytes: usize,
-    next_turn: u64,
     next_id: HostId,
     in_flight: usize,
     /// Started requests that wait for other jobs, without a slot.
@@ -113,9 +118,9 @@ pub struct HostScheduler {
     passed_on_before: VecDeque<Bytes>,
     stopping: bool,
     /// Adaptive concurrency.
-    limit: ConcurrencyLimit,
-    /// The slots that other shards on this node leave to this one.
-    ceiling: usize,
+    pub(crate) limit: ConcurrencyLimit,
+    /// This shard's fraction of the slots, and the number of other shards on this node.
+    portion: Option<(f64, usize)>,
     /// In a cluster, this node's share of the hosts.
     share: Option<Share>,
     change: Option<WeightChange>,
@@ -137,10 +142,12 @@ impl HostScheduler {
         Self {
             hosts: HashMap::new(),
             by_key: HashMap::new(),
-            due: BTreeSet::new(),
+            due: DueHosts::default(),
+            prefers_warm: false,
+            dead: DeadHosts::new(limits.give_up_robots, 0),
+            retrying: HashSet::new(),
             refills: BTreeSet::new(),
             host_bytes: 0,
-            next_turn: 0,
             next_id: 1,
             in_flight: 0,
             suspended: 0,
@@ -156,7 +163,7 @@ impl HostScheduler {
             passed_on_before: VecDeque::new(),
             stopping: false,
             limit: ConcurrencyLimit::new(limits.concurrency),
-            ceiling: usize::MAX,
+            portion: None,
             share: limits.poll_ms.map(Share::new),
             change: None,
             groups: None,
@@ -197,16 +204,20 @@ impl HostScheduler {
 
     /// The current concurrency limit.
     pub fn slots(&self) -> usize {
-        let part =
-            |share: &Share| usize::try_from(share.part_of(self.limits.concurrency as u64)).unwrap_or(1);
-        self.share.as_ref().map_or(usize::MAX, part).min(self.ceiling).clamp(1, self.limit.now())
+        let level = self.limit.level();
+        let mut slots = self.limit.now();
+        if let Some(share) = &self.share {
+            slots = slots.min(usize::try_from(share.part_of(level as u64)).unwrap_or(1));
+        }
+        if let Some((fraction, others)) = self.portion {
+            slots = slots.min(1 + (level.saturating_sub(others + 1) as f64 * fraction) as usize);
+        }
+        slots.max(1)
     }
 
     /// See [`Control::set_portion`](crate::status::control::Control::set_portion).
     pub(crate) fn set_portion(&mut self, portion: Option<(f64, usize)>) {
-        let spare = |others: usize| self.limits.concurrency.saturating_sub(others + 1) as f64;
-        self.ceiling =
-            portion.map_or(usize::MAX, |(fraction, others)| 1 + (spare(others) * fraction) as usize);
+        self.portion = portion;
     }
 
     /// This node's load-balancing weight, in percent.
@@ -245,8 +256,8 @@ impl HostScheduler {
             let cause = waits::wait_of(&host, self.limits.pace.delay_ms, now);
             self.released_wait = Some((now.saturating_add(host.pace.asked_to_wait(now)), cause));
             self.update_group(id, GroupEvent::Left(host.pace.in_flight()), now);
-            if let Some((at, turn)) = host.due {
-                self.due.remove(&(at, turn, id));
+            if let Some(place) = host.due {
+                self.due.remove(place);
             }
             if self.by_key.get(&host.lease.key) == Some(&id) {
                 self.by_key.remove(&host.lease.key);
@@ -259,8 +270,8 @@ impl HostScheduler {
     fn reschedule(&mut self, id: HostId, now: u64) {
         self.check_refill(id, now);
         let Some(host) = self.hosts.get_mut(&id) else { return };
-        if let Some((at, turn)) = host.due.take() {
-            self.due.remove(&(at, turn, id));
+        if let Some(place) = host.due.take() {
+            self.due.remove(place);
         }
         if host.queue.is_empty() {
             return;
@@ -274,7 +285,7 @@ impl HostScheduler {
         let given_up = host.given_up(&self.limits, now).is_some();
         let mut at = if given_up {
             now
-        } else if host.needs_probe() && host.in_flight > 0 {
+        } else if host.needs_probe() && host.in_flight > 0 || self.retrying.contains(&id) {
             return;
         } else {
             match host.pace.next_at(now) {
@@ -289,25 +300,30 @@ impl HostScheduler {
             let Some(free_at) = groups.next_at(id, now) else { return };
             at = at.max(free_at);
         }
-        let turn = self.next_turn;
-        self.next_turn += 1;
-        host.due = Some((at, turn));
-        self.due.insert((at, turn, id));
+        // The URLs of a host that was given up need no request, and so no share.
+        let class = if host.is_warm || given_up {
+            Class::Warm
+        } else if host.is_dead() {
+            Class::Dead
+        } else {
+            Class::Cold
+        };
+        host.due = Some(self.due.insert(class, at, id));
     }
 
     /// The next request to make, if one may be made now.
     pub fn poll_start(&mut self, now: u64) -> Option<Start> {
         let slots = self.slots();
         loop {
-            let &(at, turn, id) = self.due.first()?;
-            if at > now || self.stopping || !self.can_suspend() {
+            let place @ (class, (.., id)) = self.due.next(self.order(), now)?;
+            if self.stopping || !self.can_suspend() {
                 return None;
             }
             if self.in_flight >= slots {
                 self.limit.on_reached();
                 return None;
             }
-            self.due.remove(&(at, turn, id));
+            self.due.take(place);
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             host.due = None;
             if host.lease_until < now + LEASE_MARGIN_MS {
@@ -339,6 +355,9 @@ impl HostScheduler {
                     host.in_flight += 1;
                     self.in_flight += 1;
                     host.pace.on_start(now);
+                    if class == Class::Dead {
+                        self.retrying.insert(id);
+                    }
                     let pause_ms = host.pace.delay_ms();
                     let key = host.lease.key.clone();
                     self.update_group(id, GroupEvent::Started, now);
@@ -367,6 +386,9 @@ impl HostScheduler {
                     Some(reason) => Start::Settle { host: id, lease, work, reason: reason.as_str() },
                     None => {
                         host.pace.on_start(now);
+                        if class == Class::Dead {
+                            self.retrying.insert(id);
+                        }
                         let paced = host.pace.delay_ms() > 0;
                         self.update_group(id, GroupEvent::Started, now);
                         Start::Fetch { host: id, lease, work, paced }
@@ -402,6 +424,7 @@ impl HostScheduler {
     ) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.update_group(id, GroupEvent::Ended, now);
+        self.retrying.remove(&id);
         let verdict = match self.hosts.get(&id).map(|host| &host.robots) {
             // A failed probe does not make the rules expire sooner.
             Some(Robots::Fetching(Some(known)))
@@ -426,12 +449,14 @@ impl HostScheduler {
         }
         host.robots_bytes = verdict.heap_bytes();
         host.robots = Robots::Known(verdict);
+        self.reclassify(id, now);
         self.take_signal(id, signal, now);
         self.after_robots(id, now);
     }
 
     /// Records that a robots.txt request was cancelled or never sent.
     pub fn handle_robots_given_up(&mut self, id: HostId, now: u64) {
+        self.retrying.remove(&id);
         self.update_group(id, GroupEvent::Ended, now);
         self.in_flight = self.in_flight.saturating_sub(1);
         let Some(host) = self.hosts.get_mut(&id) else { return };
@@ -490,7 +515,7 @@ impl HostScheduler {
 
     /// Adjusts concurrency and weight. Call it about twice a second, with the lag of the caller's timer.
     pub fn review(&mut self, lag_ms: u64, now: u64) {
-        self.limit.review(lag_ms, self.in_flight);
+        self.limit.review(lag_ms, self.in_flight.saturating_sub(self.retrying.len()), now);
         self.host_bytes = self.hosts.values().map(Host::bytes).sum();
         if let Some(groups) = &mut self.groups {
             groups.expire(now);
@@ -528,7 +553,7 @@ impl HostScheduler {
             return None;
         }
         let start = (self.in_flight < self.slots() && self.can_suspend())
-            .then(|| self.due.first().map(|&(at, ..)| at))
+            .then(|| self.due.earliest(self.order()).map(|(_, (at, ..))| at))
             .flatten();
         start.into_iter().chain(self.next_claim_at()).min()
     }

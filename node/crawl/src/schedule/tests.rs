@@ -1,5 +1,7 @@
 //! Scheduler behaviour that whole crawls cannot show in reasonable time.
 
+mod classes;
+
 use bytes::Bytes;
 use dolomedes_raft::command::{Grant, LeaseRef, Message, MessageId};
 

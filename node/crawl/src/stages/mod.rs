@@ -16,7 +16,11 @@ use dolomedes_sink::record::{OptionalKeys, PageRecord, UrlOutcome, blake3_digest
 
 use crate::{
     links::skips::Skips,
-    model::{error_code::ErrorCode, large_body::StreamedBody, shortfall::Shortfalls},
+    model::{
+        error_code::{ErrorCode, NotRequested},
+        large_body::StreamedBody,
+        shortfall::Shortfalls,
+    },
     politeness::FetchResult,
 };
 
@@ -85,6 +89,15 @@ impl End {
             Self::Answered(outcome, _) | Self::GivenUp(outcome, _) => outcome,
             Self::Refused(_) | Self::Retired => UrlOutcome::Refused,
         }
+    }
+
+    /// Whether the URL has failed because neither it nor its robots.txt could be fetched.
+    pub(crate) fn is_unreachable(self) -> bool {
+        use NotRequested::{HostUnreachable, RobotsUnreachable};
+        matches!(
+            self.error(),
+            Some(ErrorCode::Fetch(_) | ErrorCode::NotRequested(HostUnreachable | RobotsUnreachable))
+        )
     }
 
     pub(crate) fn error(self) -> Option<ErrorCode> {

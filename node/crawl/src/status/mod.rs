@@ -4,6 +4,7 @@ pub mod activity;
 pub mod blocked;
 pub mod completeness;
 pub(crate) mod control;
+mod dead_seeds;
 pub(crate) mod log;
 pub(crate) mod reporter;
 pub(crate) mod stats;

@@ -36,11 +36,21 @@ impl Reporter {
         }
     }
 
-    /// Warns that `work` got no response, if it is a seed.
+    /// Warns that `work` got no response, if it is one of the first such seeds.
     pub(crate) fn warn_of_unreachable_seed(&self, work: &LeasedTask, cause: &Cause) {
+        if !work.task.is_seed() || !self.watch.dead_seeds.names(&work.task.url) {
+            return;
+        }
         let advice =
             if cause.may_lack_tls(&work.url) { "; for a site without TLS, write http://" } else { "" };
         self.warn_of_seed(work, format_args!("cannot be reached: {cause}{advice}"));
+    }
+
+    /// Says how many seeds this run has given up.
+    pub(crate) fn warn_of_dead_seeds(&self) {
+        if let Some(text) = self.watch.dead_seeds.summary() {
+            self.warn("dead seeds", text);
+        }
     }
 
     /// Warns when none of a seed's links is followed.

@@ -8,13 +8,16 @@ use std::{
     },
 };
 
-use dolomedes_netproto::wire::v1::ShortfallList;
+use dolomedes_netproto::{fetch::AddressLimit, wire::v1::ShortfallList};
 use dolomedes_raft::command::Counters;
 use dolomedes_sink::sink::{Progress, SinkStatus};
 use tokio::sync::Notify;
 
-use super::{activity::Activity, control::Control, log::JobLog, stats::Stats};
-use crate::{model::bottleneck::Bottleneck, schedule::host_state::BlockedHost};
+use super::{activity::Activity, control::Control, dead_seeds::DeadSeeds, log::JobLog, stats::Stats};
+use crate::{
+    model::bottleneck::Bottleneck,
+    schedule::{dead_hosts::Tail, host_state::BlockedHost},
+};
 
 /// Distinct warnings per topic and run. The records have the details of all others.
 const MAX_WARNINGS: usize = 50;
@@ -29,6 +32,9 @@ pub struct Watch {
     counters: Mutex<Counters>,
     hosts: Mutex<Vec<String>>,
     bottleneck: Mutex<Option<Bottleneck>>,
+    tail: Mutex<Option<Tail>>,
+    pub(crate) dead_seeds: DeadSeeds,
+    address_limit: Arc<OnceLock<AddressLimit>>,
     pub(crate) blocked: Mutex<BTreeMap<String, BlockedHost>>,
     resumed: OnceLock<Counters>,
     resumed_set: Notify,
@@ -64,7 +70,12 @@ impl Watch {
     #[doc(hidden)]
     pub fn continuing(self, previous: &Self) -> Self {
         previous.activity.carry_over(previous.stats.errors());
-        Self { activity: previous.activity.clone(), shard: previous.shard, ..self }
+        Self {
+            activity: previous.activity.clone(),
+            address_limit: previous.address_limit.clone(),
+            shard: previous.shard,
+            ..self
+        }
     }
 
     /// The status of a shard, which shares its activity with another shard of the job on this node.
@@ -72,9 +83,16 @@ impl Watch {
     pub fn of_shard(shard: u32, sibling: Option<&Self>) -> Self {
         Self {
             shard: Some(shard),
+            address_limit: sibling.map(|it| it.address_limit.clone()).unwrap_or_default(),
             activity: sibling.map(|it| it.activity.clone()).unwrap_or_default(),
             ..Self::default()
         }
+    }
+
+    /// Replaces `limit` by the one that the job's shards on this node share.
+    #[doc(hidden)]
+    pub fn share_address_limit(&self, limit: &mut AddressLimit) {
+        *limit = self.address_limit.get_or_init(|| limit.clone()).clone();
     }
 
     #[doc(hidden)]
@@ -242,6 +260,16 @@ impl Watch {
 
     pub(crate) fn set_bottleneck(&self, cause: Option<Bottleneck>) {
         *self.bottleneck.lock().unwrap_or_else(PoisonError::into_inner) = cause;
+    }
+
+    /// If only hosts remain that have never answered: their number and the time left.
+    #[doc(hidden)]
+    pub fn tail(&self) -> Option<String> {
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner).map(|tail| tail.to_string())
+    }
+
+    pub(crate) fn set_tail(&self, tail: Option<Tail>) {
+        *self.tail.lock().unwrap_or_else(PoisonError::into_inner) = tail;
     }
 
     pub(crate) fn set_hosts(&self, hosts: Vec<String>) {

@@ -73,6 +73,9 @@ impl Run {
             let checked = self.stop.run_until_cancelled(config.extract.check_handlers()).await;
             checked.transpose().context("this node leaves the job to the others")?;
         }
+        if let Some(limit) = &mut config.network.transport.address_limit {
+            self.watch.share_address_limit(limit);
+        }
         let requester =
             Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, self.clock)?;
         let place = JobDirs {

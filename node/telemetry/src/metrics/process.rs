@@ -33,7 +33,8 @@ fn open_descriptors() -> Option<u64> {
     }
 }
 
-fn resident_bytes() -> Option<u64> {
+/// The memory of this process that is in RAM.
+pub fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let kib: u64 = status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()?;
     kib.checked_mul(1024)

@@ -107,8 +107,8 @@ impl HostScheduler {
         let lookups =
             self.groups.as_ref().map_or(0, |groups| self.hosts.len().saturating_sub(groups.members()));
         let mut idle = self.slots().saturating_sub(self.in_flight + self.suspended + lookups);
-        for (.., id) in self.due.iter().take_while(|(at, ..)| *at <= now).take(idle) {
-            let Some(host) = self.hosts.get(id) else { continue };
+        for id in self.due.ready(self.order(), now).take(idle) {
+            let Some(host) = self.hosts.get(&id) else { continue };
             let slots = self.limits.pace.per_host.saturating_sub(host.in_flight) as usize;
             idle = idle.saturating_sub(slots.min(host.queue.len()));
         }

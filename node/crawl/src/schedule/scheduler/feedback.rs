@@ -5,7 +5,7 @@ use url::Url;
 
 use super::{HostId, HostScheduler};
 use crate::{
-    model::validators::HostTrust,
+    model::{exchange_times::ExchangeTimes, validators::HostTrust},
     politeness::{FetchResult, RejectionRules, Transition},
     schedule::{host::Robots, host_state::BlockedHost},
 };
@@ -38,6 +38,27 @@ impl HostScheduler {
             host.session.cookies = feedback.cookies;
             host.state_changed = true;
         }
+    }
+
+    /// Takes the times of a request, before its result is handled.
+    pub(crate) fn handle_times(&mut self, id: HostId, times: ExchangeTimes, now: u64) {
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        if !host.is_dead() {
+            self.limit.on_exchange(times);
+        } else if let Some(at) = host.timed_out_at.filter(|_| times.handshake_ms.is_some()) {
+            self.limit.on_recovered(at);
+        }
+        host.last_request_ms = times.total_ms;
+        host.timed_out_at = times.is_timeout.then_some(now);
+    }
+
+    /// Records that the request for robots.txt is to be repeated after `wait_ms`, and has not counted.
+    pub(crate) fn postpone_robots(&mut self, id: HostId, wait_ms: u64, now: u64) {
+        if let Some(host) = self.hosts.get_mut(&id) {
+            host.pace.hold(now, wait_ms);
+        }
+        self.reclassify(id, now);
+        self.handle_robots_given_up(id, now);
     }
 
     /// Gives back the host's URLs, so that they are claimed anew in the frontier's order. Call it before the result is handled.

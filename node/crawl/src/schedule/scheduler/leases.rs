@@ -123,8 +123,10 @@ impl HostScheduler {
             }
         }
         pace.hold(now, grant.hold_ms);
-        // Unknown, so false, if robots.txt is ignored.
-        let answered = note.robots.as_ref().is_some_and(|verdict| verdict.kind() != VerdictKind::Unreachable);
+        let is_dead = self.dead.contains(&grant.lease.key);
+        // Without robots.txt this is unknown, so false. A file whose rules are ignored never counts as unreachable.
+        let answered = !is_dead
+            && note.robots.as_ref().is_some_and(|verdict| verdict.kind() != VerdictKind::Unreachable);
         let robots_bytes = note.robots.as_ref().map_or(0, RobotsVerdict::heap_bytes);
         let robots = match note.robots.filter(|_| self.limits.robots) {
             Some(verdict) => {
@@ -152,6 +154,9 @@ impl HostScheduler {
             state_changed: false,
             more_asked: false,
             answered,
+            is_warm: false,
+            last_request_ms: 0,
+            timed_out_at: is_dead.then_some(0),
             leaving: passes_on,
             rejected_workers: note.rejected_workers,
             run: self.run,

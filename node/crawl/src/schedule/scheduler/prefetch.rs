@@ -42,9 +42,8 @@ impl HostScheduler {
 
     /// Records the outlinks of a result, before [`Self::handle_result`]. The pipeline must announce them later.
     pub fn handle_links(&mut self, id: HostId, links: &[NewMessage], now: u64) {
-        if let Some(host) =
-            self.hosts.get_mut(&id).filter(|host| host.pace.asked_to_wait(now) <= REFILL_GRACE_MS)
-        {
+        let grace_ms = self.refill_grace_ms(id);
+        if let Some(host) = self.hosts.get_mut(&id).filter(|host| host.pace.asked_to_wait(now) <= grace_ms) {
             host.unsent_links += Self::count_own_links(&host.lease, links);
         }
     }
@@ -77,10 +76,15 @@ impl HostScheduler {
         self.hosts.get(&id).is_some_and(|host| host.is_low(&self.limits, now))
     }
 
-    /// Whether a host's refill could be claimed now, if its links were committed.
+    /// Whether a host's refill is needed and could be claimed now, if its links were committed.
     pub(crate) fn awaits_links(&self, lease: &LeaseRef, now: u64) -> bool {
-        self.may_claim_at().is_some_and(|at| at <= now)
-            && self.with_unsent_links(lease).is_some_and(|id| self.is_low(id, now))
+        if self.may_claim_at().is_none_or(|at| at > now) {
+            return false;
+        }
+        let Some(host) = self.with_unsent_links(lease).and_then(|id| self.hosts.get(&id)) else {
+            return false;
+        };
+        host.is_low(&self.limits, now) && host.pace.asked_to_wait(now) <= REFILL_GRACE_MS
     }
 
     /// Whether nothing but a commit holds up the next request, or the end.

@@ -1,6 +1,6 @@
 //! The end of a URL: its response frees a slot, and its result may release the lease.
 
-use super::{GroupEvent, HostId, HostScheduler, LeaseUpdate, REFILL_GRACE_MS};
+use super::{GroupEvent, HostId, HostScheduler, LeaseUpdate};
 use crate::politeness::{FetchResult, HostThrottle};
 
 impl HostScheduler {
@@ -24,6 +24,7 @@ impl HostScheduler {
 
     fn free_slot(&mut self, id: HostId, result: Option<FetchResult>, now: u64) {
         self.in_flight = self.in_flight.saturating_sub(1);
+        self.retrying.remove(&id);
         let (Some(host), Some(result)) = (self.hosts.get_mut(&id), result) else { return };
         let result = host.session.breaker.for_host(result);
         let penalty = |pace: &HostThrottle| (pace.failures(), pace.blocked_until(now));
@@ -31,6 +32,7 @@ impl HostScheduler {
         let signal = host.signal(result, self.limits.worker, now);
         host.pace.on_result(now, result);
         host.state_changed |= penalty(&host.pace) != before;
+        self.reclassify(id, now);
         self.update_group(id, GroupEvent::Ended, now);
         self.take_signal(id, signal, now);
     }
@@ -38,6 +40,7 @@ impl HostScheduler {
     /// Records that a URL without a slot has its result.
     pub(crate) fn end_url(&mut self, id: HostId, now: u64) -> LeaseUpdate {
         let within_share = self.share.as_ref().is_none_or(|share| self.hosts.len() <= share.hosts());
+        let grace_ms = self.refill_grace_ms(id);
         // If the lease was lost, the frontier rejects the completion anyway.
         let Some(host) = self.hosts.get_mut(&id) else { return LeaseUpdate { pace: None, release: false } };
         host.in_flight = host.in_flight.saturating_sub(1);
@@ -47,7 +50,7 @@ impl HostScheduler {
         let ran_dry = within_share
             && (host.available() > 0 || host.unsent_links > 0)
             && host.is_low(&self.limits, now)
-            && host.pace.next_at(now).is_some_and(|at| at <= now + REFILL_GRACE_MS);
+            && host.pace.next_at(now).is_some_and(|at| at <= now + grace_ms);
         let release = host.is_done() && (self.stopping || !settling && !ran_dry);
         let pace = host.outgoing_pace(&self.limits, now, release);
         if release {

@@ -7,10 +7,9 @@ impl HostScheduler {
     /// What the next request waits for, once [`Self::poll_start`] has none. `None` if no host has URLs and nothing is in flight.
     pub(crate) fn bottleneck(&self, now: u64) -> Option<Bottleneck> {
         if self.in_flight >= self.slots() {
-            let is_reduced = self.slots() < self.limits.concurrency;
-            return Some(if is_reduced { Bottleneck::Site } else { Bottleneck::Concurrency });
+            return Some(self.limit.bottleneck());
         }
-        if let Some(host) = self.due.first().and_then(|(.., id)| self.hosts.get(id)) {
+        if let Some(host) = self.due.earliest(self.order()).and_then(|(_, (.., id))| self.hosts.get(&id)) {
             return Some(wait_of(host, self.limits.pace.delay_ms, now));
         }
         if self.in_flight > 0 {

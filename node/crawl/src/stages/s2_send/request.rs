@@ -27,7 +27,7 @@ use crate::{
     config::NetworkConfig,
     credentials::Credentials,
     middleware::{Call, Chain, Reply, SITE_COOKIES, attempts::Attempts},
-    model::{cause::Cause, challenge},
+    model::{cause::Cause, challenge, exchange_times::ExchangeTimes},
     observe::Requests,
     politeness::{FetchResult, shared::SharedHosts},
     robots::{self, RobotsAnswer, RobotsPolicy, RobotsVerdict},
@@ -291,6 +291,7 @@ impl Requester {
             let request = Request { method: http::Method::HEAD, ..self.request(url, None, false) };
             let exchange = self.send(Call::new(request), sent).await.result;
             fetched.result = host_result(&exchange, std::time::SystemTime::now());
+            fetched.times = Some(ExchangeTimes::of(&exchange));
             fetched.cause = exchange.as_ref().err().map(Cause::of);
         }
         fetched
@@ -309,6 +310,8 @@ impl Requester {
             redirected: false,
             cause: None,
             challenge: None,
+            times: None,
+            free_retry_ms: None,
         }
     }
 
@@ -350,6 +353,7 @@ impl Requester {
             let exchange = self.send(Call { is_robots: true, ..Call::new(request) }, sent).await.result;
             // Only the first response is known to come from this host.
             if hop == 0 {
+                fetched.times = Some(ExchangeTimes::of(&exchange));
                 fetched.result = host_result(&exchange, std::time::SystemTime::now());
             }
             match exchange
@@ -406,4 +410,8 @@ pub struct RobotsFetched {
     pub cause: Option<Cause>,
     /// Whose bot challenge came in its place.
     pub challenge: Option<&'static str>,
+    /// Those of the first request.
+    pub(crate) times: Option<ExchangeTimes>,
+    /// If the crawl's own load has made it fail: the wait until it is repeated. The verdict is then void.
+    pub(crate) free_retry_ms: Option<u64>,
 }

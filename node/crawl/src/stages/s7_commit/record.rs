@@ -13,6 +13,7 @@ use crate::{
     frontier::Frontier,
     model::{
         error_code::ErrorCode,
+        exchange_times::ExchangeTimes,
         shortfall::{self, Kind},
     },
     observe,
@@ -31,13 +32,23 @@ pub(crate) struct Visited {
     /// The result for the host throttle, or `None` if no request was due.
     pub host: Option<FetchResult>,
     pub feedback: Option<Feedback>,
+    pub times: Option<ExchangeTimes>,
     /// See [`Links::go_first`].
     pub yields_host: bool,
 }
 
 impl Visited {
     fn new(outcome: Outcome, outlinks: Vec<NewMessage>) -> Self {
-        Self { outcome, outlinks, record: None, extras: None, host: None, feedback: None, yields_host: false }
+        Self {
+            outcome,
+            outlinks,
+            record: None,
+            extras: None,
+            host: None,
+            feedback: None,
+            times: None,
+            yields_host: false,
+        }
     }
 
     /// A visit that was cancelled by shutdown.

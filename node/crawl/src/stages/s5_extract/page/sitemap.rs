@@ -110,6 +110,9 @@ impl LinkCollector<'_> {
     /// Takes the links of an `llms.txt`, which lists a site's pages in Markdown.
     pub(super) fn llms_txt(&mut self, url: &Url, body: &[u8], charset: Option<&str>) {
         let text = scan::decode(body, CharsetHints { header: charset, tld: None, is_xml: false });
+        if let Err(error) = sitemap::check_markdown(&text.text) {
+            return self.lose_links(&error.to_string());
+        }
         let withheld = self.withheld();
         for (count, link) in sitemap::markdown_links(&text.text).enumerate() {
             if count == MAX_LINKS {
