@@ -39,21 +39,36 @@ struct Busy {
     requests: usize,
 }
 
+/// Numbers of requests.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct AddressLoad {
+    /// In flight or waiting.
+    pub requests: usize,
+    /// Those whose destination is at its limit, or nearly so.
+    pub at_full: usize,
+    /// Those that wait.
+    pub waiting: usize,
+}
+
 impl AddressLimit {
     /// Allows `limit` requests per address or proxy.
     pub fn new(limit: usize) -> Self {
         Self { limit: limit.clamp(1, Semaphore::MAX_PERMITS), busy: Arc::default() }
     }
 
-    /// Whether the limit holds back at least a third of all requests.
-    pub fn is_crowded(&self) -> bool {
-        let mut all = 0;
-        let mut waiting = 0;
+    /// How far the limit affects the current requests.
+    pub fn load(&self) -> AddressLoad {
+        let mut load = AddressLoad::default();
         for busy in self.busy().values() {
-            all += busy.requests;
-            waiting += busy.requests.saturating_sub(self.limit);
+            load.requests += busy.requests;
+            load.waiting += busy.requests.saturating_sub(self.limit);
+            // Some of a caller's slots are always between two requests.
+            if busy.requests >= self.limit - self.limit / 4 {
+                load.at_full += busy.requests;
+            }
         }
-        waiting > 0 && 3 * waiting >= all
+        load
     }
 
     pub(super) async fn acquire(&self, destination: Destination) -> AddressPermit {

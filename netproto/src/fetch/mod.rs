@@ -62,7 +62,7 @@ mod window;
 mod written;
 
 #[doc(hidden)]
-pub use address_limit::AddressLimit;
+pub use address_limit::{AddressLimit, AddressLoad};
 pub use body::{Cut, Limits, MAX_CODINGS, decode_body};
 pub use client_identity::{ClientIdentity, IdentityError};
 pub use config::{ConfigError, Deadlines, FetcherConfig, Http3Mode, HttpVersions, MinRate, TransportOptions};

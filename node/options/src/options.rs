@@ -358,7 +358,7 @@ options! {
     #[arg(long, value_name = "KIND", help_heading = "Politeness")]
     #[serde(skip_serializing_if = "Option::is_none")]
     politeness_by: Option<PolitenessBy> [since 2],
-    /// Maximum concurrent requests in total [default: automatic, with at most 64 per address or proxy]
+    /// Maximum concurrent requests per node [default: automatic, with at most 64 per address or proxy]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
     concurrency: Option<u32> [since 1],
     /// Ignore the rules of robots.txt, meta robots and nofollow; use only on your own sites

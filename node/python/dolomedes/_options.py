@@ -42,7 +42,7 @@ class SharedOptions(TypedDict, total=False):
     politeness_by: Literal["host", "domain", "ip"]
     """Also apply --delay and --per-host per registered domain or IP address; enforced per node and job [default: host]."""
     concurrency: int
-    """Maximum concurrent requests in total [default: 64]."""
+    """Maximum concurrent requests per node [default: automatic, with at most 64 per address or proxy]."""
     ignore_robots: bool
     """Ignore the rules of robots.txt, meta robots and nofollow; use only on your own sites."""
     max_crawl_delay: Duration

@@ -17,14 +17,16 @@ fn crawl(arguments: &str, flags: &str) -> Finished {
 }
 
 #[test]
-fn concurrency_grows_but_not_for_one_address_or_beyond_the_flag_needs_root() {
-    for (arguments, flags, in_flight) in [
-        ("--hosts 600", "", 65..=600),
-        ("--hosts 300 --addresses 1", "", 1..=64),
-        ("--hosts 300", "--concurrency 64", 1..=64),
-    ] {
+fn concurrency_grows_without_the_flag_needs_root() {
+    let done = crawl("--hosts 600", "");
+    assert!(done.number("max_in_flight") > 64, "{}", done.diagnostics());
+}
+
+#[test]
+fn one_address_and_the_flag_bound_the_concurrency_needs_root() {
+    for (arguments, flags) in [("--hosts 300 --addresses 1", ""), ("--hosts 300", "--concurrency 64")] {
         let done = crawl(arguments, flags);
-        assert!(in_flight.contains(&done.number("max_in_flight")), "{}", done.diagnostics());
+        assert!(done.number("max_in_flight") <= 64, "{}", done.diagnostics());
     }
 }
 

@@ -395,6 +395,9 @@ async fn work_on(
         if run.max_pages.is_none() && run.max_bytes.is_none() {
             scheduler.prefer_warm_hosts();
         }
+        if run.max_pages.is_some() {
+            scheduler.release_dead_hosts();
+        }
         // Leased URLs can take a crawl past a byte budget, and use up a page budget ahead of better ones.
         if [run.max_bytes, run.max_bytes_per_host, run.max_pages, run.max_pages_per_host] == [None; 4] {
             scheduler.enable_prefetch();

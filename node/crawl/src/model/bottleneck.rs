@@ -13,6 +13,7 @@ pub(crate) enum Bottleneck {
     CrawlDelay,
     Retries,
     Concurrency,
+    Growth,
     Network,
     Address,
     OpenFiles,
@@ -32,6 +33,7 @@ impl fmt::Display for Bottleneck {
             Self::CrawlDelay => "the site's Crawl-delay",
             Self::Retries => "waits for retries",
             Self::Concurrency => "--concurrency",
+            Self::Growth => "concurrency, which is still growing",
             Self::Network => "the network",
             Self::Address => "requests per address",
             Self::OpenFiles => "open files",
@@ -93,10 +95,10 @@ pub(crate) fn explain(
     of_visits: Option<Bottleneck>,
     cpu: f64,
 ) -> Option<Bottleneck> {
-    use Bottleneck::{Concurrency, Cpu, Disk, Network, Site};
+    use Bottleneck::{Concurrency, Cpu, Disk, Growth, Network, Site};
     match of_loop? {
-        Concurrency | Network | Site | Disk if cpu >= BUSY_CPU => Some(Cpu),
-        Concurrency | Network | Site if of_visits.is_some_and(|cause| cause != Site) => of_visits,
+        Concurrency | Growth | Network | Site | Disk if cpu >= BUSY_CPU => Some(Cpu),
+        Concurrency | Growth | Network | Site if of_visits.is_some_and(|cause| cause != Site) => of_visits,
         _ => of_loop,
     }
 }

@@ -62,6 +62,8 @@ pub(crate) struct ConcurrencyLimit {
     growth: Growth,
     headroom: Headroom,
     history: LoadHistory,
+    /// Why the limit last fell.
+    cause: Bottleneck,
 }
 
 /// The signals since the last review.
@@ -96,6 +98,7 @@ impl ConcurrencyLimit {
             growth: Growth::default(),
             headroom: Headroom::Sockets(usize::MAX),
             history: LoadHistory::default(),
+            cause: Bottleneck::Network,
         }
     }
 
@@ -132,7 +135,8 @@ impl ConcurrencyLimit {
             _ if self.now == self.max => Bottleneck::Concurrency,
             Headroom::Full(cause) | Headroom::Exceeded(cause) => cause,
             Headroom::Sockets(spare) if self.is_negligible(spare) => Bottleneck::OpenFiles,
-            Headroom::Sockets(_) => Bottleneck::Network,
+            Headroom::Sockets(_) if self.growth.is_starting() => Bottleneck::Growth,
+            Headroom::Sockets(_) => self.cause,
         }
     }
 
@@ -200,7 +204,11 @@ impl ConcurrencyLimit {
         let silence =
             round.silent_hosts.len() >= SILENT_HOSTS && round.silent * SILENT_PART >= round.tally.ended;
         if lag_ms >= LAG_MS || silence {
-            return self.on_congestion(step, round.reached, in_flight, now_ms);
+            self.on_congestion(step, round.reached, in_flight, now_ms);
+            if lag_ms >= LAG_MS {
+                self.cause = Bottleneck::Cpu;
+            }
+            return;
         }
 
         if round.recovered >= MIN_RECOVERED
@@ -217,12 +225,16 @@ impl ConcurrencyLimit {
         }
 
         match self.headroom {
-            Headroom::Exceeded(_) if self.now > self.base => self.decrease(self.base, now_ms),
+            Headroom::Exceeded(cause) if self.now > self.base => self.decrease(self.base, cause, now_ms),
             _ if !round.reached || delay != Delay::Usual => self.growth.restart(),
             _ if self.now < self.base => self.now = (self.now + step).min(self.base),
             Headroom::Sockets(spare) if !self.is_negligible(spare) => {
                 let ceiling = self.max.min(self.now.saturating_add(spare));
-                self.now = self.growth.review(round.tally, self.now, ceiling, in_flight, now_ms);
+                let next = self.growth.review(round.tally, self.now, ceiling, in_flight, now_ms);
+                if next < self.now {
+                    self.cause = Bottleneck::Network;
+                }
+                self.now = next;
             }
             _ => self.now = self.growth.review(round.tally, self.now, self.now, in_flight, now_ms),
         }
@@ -230,7 +242,7 @@ impl ConcurrencyLimit {
 
     fn on_congestion(&mut self, floor: usize, was_reached: bool, in_flight: usize, now_ms: u64) {
         let before = self.now;
-        self.decrease(floor, now_ms);
+        self.decrease(floor, Bottleneck::Network, now_ms);
         self.old = in_flight;
         self.rounds_since_decrease = 0;
         // If the decrease takes no request away, the load was not to blame.
@@ -239,7 +251,8 @@ impl ConcurrencyLimit {
         }
     }
 
-    fn decrease(&mut self, floor: usize, now_ms: u64) {
+    fn decrease(&mut self, floor: usize, cause: Bottleneck, now_ms: u64) {
+        self.cause = cause;
         self.now = (self.now * DECREASE.0 / DECREASE.1).max(floor).min(self.now);
         self.growth.pause(now_ms);
     }

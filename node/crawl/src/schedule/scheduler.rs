@@ -88,6 +88,7 @@ pub struct HostScheduler {
     by_key: HashMap<Bytes, HostId>,
     due: DueHosts,
     prefers_warm: bool,
+    max_waiting_dead: usize,
     dead: DeadHosts,
     /// The dead hosts with a request in flight. Each has only one.
     retrying: HashSet<HostId>,
@@ -144,6 +145,7 @@ impl HostScheduler {
             by_key: HashMap::new(),
             due: DueHosts::default(),
             prefers_warm: false,
+            max_waiting_dead: classes::MAX_WAITING_DEAD,
             dead: DeadHosts::new(limits.give_up_robots, 0),
             retrying: HashSet::new(),
             refills: BTreeSet::new(),

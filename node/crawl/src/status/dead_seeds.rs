@@ -16,11 +16,11 @@ struct State {
 }
 
 impl DeadSeeds {
-    /// Notes a failed attempt, and returns whether the seed gets a warning of its own.
+    /// Notes a failed attempt, and returns whether it gets a warning. A seed gets one at most.
     pub(crate) fn names(&self, seed: &str) -> bool {
         let mut state = self.state();
         if state.named.iter().any(|named| named == seed) {
-            return true;
+            return false;
         }
         if state.named.len() == MAX_NAMED {
             state.has_unnamed = true;
@@ -44,7 +44,7 @@ impl DeadSeeds {
             1 => "1 seed".to_owned(),
             count => format!("{count} seeds"),
         };
-        Some(format!("{seeds} could not be reached; the `error` and `notes` of each record say why"))
+        Some(format!("{seeds} could not be reached in this run; the `notes` of each record say why"))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

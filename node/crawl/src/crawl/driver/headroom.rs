@@ -22,7 +22,8 @@ pub(super) fn measure(usage: &Usage, addresses: &AddressLimit) -> Headroom {
     if memory >= EXCESS_MEMORY {
         return Headroom::Exceeded(Bottleneck::Memory);
     }
-    if addresses.is_crowded() {
+    let load = addresses.load();
+    if 3 * load.waiting > load.requests {
         return Headroom::Exceeded(Bottleneck::Address);
     }
     // Pages hold their slots longer for a later stage than for their sites.
@@ -35,6 +36,9 @@ pub(super) fn measure(usage: &Usage, addresses: &AddressLimit) -> Headroom {
     }
     if usage.cpu >= FULL_CPU {
         return Headroom::Full(Bottleneck::Cpu);
+    }
+    if 4 * load.at_full > 3 * load.requests {
+        return Headroom::Full(Bottleneck::Address);
     }
     Headroom::Sockets(spare_requests())
 }

@@ -12,8 +12,8 @@ const MAX_SAMPLES: usize = 512;
 const MARGIN_MS: u32 = 250;
 /// Slow medians in a row that count as congestion. The burst of handshakes after a step up may cause one.
 const SLOW_MEDIANS: u32 = 2;
-/// A slow median is forgotten after this many rounds without another.
-const MAX_AGE_ROUNDS: u32 = 10;
+/// A slow median is forgotten after this many rounds without another. That outlasts the time in which a decrease ignores samples.
+const MAX_AGE_ROUNDS: u32 = super::MAX_OLD_ROUNDS + 10;
 
 /// Ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -77,6 +77,11 @@ impl Growth {
         next
     }
 
+    /// Whether no limit has been too high yet.
+    pub(super) fn is_starting(&self) -> bool {
+        self.failures == 0
+    }
+
     /// Discards the measurement, because something other than the limit has set the rate.
     pub(super) fn restart(&mut self) {
         self.measured_since = None;

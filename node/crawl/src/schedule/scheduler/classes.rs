@@ -15,12 +15,17 @@ const WARM_GRACE_MS: u64 = 10_000;
 /// Dead hosts may always use one slot in this many, and always leave as many to the others.
 const DEAD_SHARE: usize = 4;
 /// Further dead hosts wait in the frontier, so that they leave room for leasing live ones.
-const MAX_WAITING_DEAD: usize = 2_048;
+pub(super) const MAX_WAITING_DEAD: usize = 2_048;
 
 impl HostScheduler {
     /// Finishes the hosts that have an open connection before starting others.
     pub(crate) fn prefer_warm_hosts(&mut self) {
         self.prefers_warm = true;
+    }
+
+    /// Lets dead hosts wait in the frontier, because leased URLs reserve a part of the page budget.
+    pub(crate) fn release_dead_hosts(&mut self) {
+        self.max_waiting_dead = 0;
     }
 
     /// The first wait between two attempts, for the estimate of [`Self::tail`].
@@ -60,7 +65,7 @@ impl HostScheduler {
             return self.dead.remove(&host.lease.key);
         }
         self.dead.on_failure(&host.lease.key, host.failures(), host.last_request_ms.into(), now);
-        host.leaving |= self.due.len(Class::Dead) >= MAX_WAITING_DEAD;
+        host.leaving |= self.due.len(Class::Dead) >= self.max_waiting_dead;
     }
 
     /// The rest of the crawl, if all of the `hosts` that still have work are dead.

@@ -79,3 +79,14 @@ fn retries_of_dead_hosts_leave_slots_to_live_ones() {
         assert_eq!(scheduler.tail(51, 1), None, "the frontier has a host that may be alive");
     }
 }
+
+#[test]
+fn under_a_page_budget_a_dead_host_gives_its_urls_back() {
+    for (result, returned) in [(OK, None), (FetchResult::Failed, Some((2, true)))] {
+        let mut scheduler = scheduler(1, 0);
+        scheduler.release_dead_hosts();
+        lease(&mut scheduler, 1..2, 3, 0);
+        fetch(&mut scheduler, result, 0);
+        assert_eq!(scheduler.poll_return(0).map(|it| (it.messages.len(), it.release)), returned);
+    }
+}
