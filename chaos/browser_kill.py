@@ -23,11 +23,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path += [str(Path(__file__).resolve().parents[1] / "tests" / name) for name in ("apps", "bench")]
+sys.path += [str(Path(__file__).resolve().parents[1] / "tests" / name) for name in ("apps", "bench", "python")]
 
-import process_tree
 from app_server import Reply, json_reply, serve
-from process_tree import Process
+from kit import Process, process_tree
 from spider import ENVIRONMENT
 
 # Target, signal and weight.
@@ -58,7 +57,7 @@ fetch("/data" + location.pathname).then(response => response.json()).then(({text
 """
 
 
-class Site:
+class PageTree:
     """A tree of pages. Neighbours link to each other too, so that one incomplete page hides no other."""
 
     def __init__(self, pages: int) -> None:
@@ -97,8 +96,8 @@ class Sample:
 
 def browser_processes(crawler: int) -> dict[str, list[Process]]:
     """A browser's main process is the parent of a zygote, which tells it from a wrapper script."""
-    running = [process for process in process_tree.descendants(crawler) if process.state not in "TZ"]
-    matches = {process.pid: re.search(r"--type=([\w-]+)", process.read("cmdline")) for process in running}
+    running = [process for process in process_tree.descendants(crawler) if process.is_alive() and not process.is_stopped()]
+    matches = {process.pid: re.search(r"--type=([\w-]+)", process.command) for process in running}
     types = {pid: match[1] for pid, match in matches.items() if match}
     parents = {process.parent for process in running if process.pid in types}
     return {
@@ -108,7 +107,7 @@ def browser_processes(crawler: int) -> dict[str, list[Process]]:
 
 
 class Drill:
-    def __init__(self, site: Site, command: list[str], log: Path, seed: int, fault_every: int) -> None:
+    def __init__(self, site: PageTree, command: list[str], log: Path, seed: int, fault_every: int) -> None:
         self.site, self.command, self.log = site, command, log
         self.random = random.Random(seed)
         self.crawler_kills = [max(2, int(site.pages * self.random.uniform(*span))) for span in CRAWLER_KILLS]
@@ -175,7 +174,7 @@ class Drill:
     def inject(self, crawler: int, kind: str) -> bool:
         target, number, _ = FAULTS[kind]
         if candidates := browser_processes(crawler)[target]:
-            self.random.choice(candidates).send(number)
+            self.random.choice(candidates).signal(number)
             self.faults[kind] += 1
         return bool(candidates)
 
@@ -239,7 +238,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda received, _: sys.exit(128 + received))
     process_tree.adopt_orphans()
 
-    site, work, started = Site(args.pages), Path(tempfile.mkdtemp(prefix="dolomedes-browser-kill-")), time.monotonic()
+    site, work, started = PageTree(args.pages), Path(tempfile.mkdtemp(prefix="dolomedes-browser-kill-")), time.monotonic()
     print(f"seed {args.seed}; files are in {work}, and are kept unless the drill passes", file=sys.stderr)
     with serve(site.respond) as origin:
         command = [binary, "crawl", f"{origin}/page/0", "--allow-net", "127.0.0.0/8", "--content", "text"]

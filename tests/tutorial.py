@@ -15,15 +15,18 @@ import os
 import re
 import select
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent / "python"))
+
+from kit import free_port, start_watchdog
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = [ROOT / "README.md", ROOT / "docs/tutorial.md"]
@@ -79,22 +82,15 @@ def matches(shown: str, printed: str) -> bool:
     return re.fullmatch("".join(lines), printed) is not None
 
 
-def with_free_ports(markdown: str, stack: ExitStack) -> str:
-    """Replaces the page's ports, and reserves the new ones until `stack` closes."""
-    ports = {}
-    for shown in set(re.findall(r"127\.0\.0\.1:(\d+)", markdown)):
-        # While this socket is bound, Linux gives its port to no other test. A server with SO_REUSEADDR can still listen on it.
-        reservation = stack.enter_context(socket.socket())
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind(("127.0.0.1", 0))
-        ports[shown] = str(reservation.getsockname()[1])
+def with_free_ports(markdown: str) -> str:
+    ports = {shown: str(free_port()) for shown in set(re.findall(r"127\.0\.0\.1:(\d+)", markdown))}
     return re.sub(r"\b\d+\b", lambda number: ports.get(number[0], number[0]), markdown)
 
 
 @contextmanager
 def bash(directory: Path, tools: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Starts Bash in a new process group, and kills that group at the end."""
-    with subprocess.Popen(
+    with start_watchdog() as watchdog, subprocess.Popen(
         ["bash", "-u", "-o", "pipefail"],
         cwd=directory,
         env={"PATH": f"{tools}:{os.environ['PATH']}", "HOME": str(directory), "LC_ALL": "C"},
@@ -102,13 +98,12 @@ def bash(directory: Path, tools: Path) -> Iterator[subprocess.Popen[bytes]]:
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
         bufsize=0,
-        start_new_session=True,
+        process_group=watchdog.pid,
     ) as shell:
         try:
             yield shell
         finally:
-            with suppress(ProcessLookupError):
-                os.killpg(shell.pid, signal.SIGKILL)
+            os.killpg(watchdog.pid, signal.SIGKILL)
 
 
 def check(shell: subprocess.Popen[bytes], command: Command, capture: Path, deadline: float) -> None:
@@ -136,7 +131,7 @@ def check(shell: subprocess.Popen[bytes], command: Command, capture: Path, deadl
 def run(page: Path, binary: Path, deadline: float) -> int:
     """Runs one page and returns the number of its commands."""
     with ExitStack() as stack:
-        steps = parse(with_free_ports(page.read_text(encoding="utf-8"), stack))
+        steps = parse(with_free_ports(page.read_text(encoding="utf-8")))
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="dolomedes-test-")))
         work, tools = scratch / "work", scratch / "bin"
         work.mkdir()

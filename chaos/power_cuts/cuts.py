@@ -14,11 +14,14 @@ import tempfile
 from pathlib import Path
 from random import Random
 
-from disk import Disk, Image, read_image, write_image
-from recorder import Recorder
-from workloads import Broken, Crawl, Flush, Node, record_commands
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/python"))
 
-RUNS: dict[str, type[Crawl | Node]] = {"crawl": Crawl, "node": Node, "flush": Flush}
+from disk import Disk, Image, read_image, write_image
+from kit import cleanup, use_binary
+from recorder import Recorder
+from workloads import Broken, Crawl, Flush, Writes, record_commands
+
+RUNS: dict[str, type[Crawl | Writes]] = {"crawl": Crawl, "node": Writes, "flush": Flush}
 WORKLOADS = [*RUNS, "commands"]
 
 
@@ -89,10 +92,11 @@ def main() -> int:
         if not shutil.which(program):
             parser.error(f"cannot run `{program}`; `chaos/run drill crash-states` builds and installs what is needed")
 
+    use_binary(options.binary)
     is_kept = True
     for name in [options.only] if options.only else WORKLOADS:
         violation = None
-        with tempfile.TemporaryDirectory(prefix="dolomedes-cuts-") as scratch:
+        with tempfile.TemporaryDirectory(prefix="dolomedes-cuts-") as scratch, cleanup:
             root = Path(scratch).resolve() / "disk"
             root.mkdir()
             try:

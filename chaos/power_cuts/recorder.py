@@ -3,12 +3,12 @@
 import os
 import re
 import signal
-import subprocess
-import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+from kit import Child, wait_for
 
 TIMEOUT = 120
 # A `?` marks the calls that some architectures lack.
@@ -33,14 +33,6 @@ class Call:
     result: int | None
 
 
-def wait_until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting until {what}")
-        time.sleep(0.005)
-
-
 def unquote(argument: str) -> bytes:
     return bytes.fromhex(argument.strip('"').replace("\\x", ""))
 
@@ -50,31 +42,22 @@ class Recorder:
 
     def __init__(self, scratch: Path) -> None:
         self.trace = scratch / "trace"
-        self.log = scratch / "log"
         self.calls: list[Call] = []
 
     def run(self, command: list[str]) -> None:
         with self.running(command) as strace:
-            if strace.wait(TIMEOUT):
-                raise RuntimeError(f"{command} failed: {self.log.read_text()}")
+            strace.finish(timeout=TIMEOUT)
 
     @contextmanager
-    def running(self, command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+    def running(self, command: list[str]) -> Iterator[Child]:
         """Kills the command at the end of the block, unless it has exited."""
         options = ["-f", "--seccomp-bpf", "-ttt", "-xx", "-s", "16777216", "-e", f"trace={TRACED}", "-o", str(self.trace)]
-        with self.log.open("w") as log:
-            strace = subprocess.Popen(["strace", *options, *command], stdout=log, stderr=log, start_new_session=True)
-        try:
-            yield strace
-            if strace.poll() is None:
-                self.kill_between_calls()
-                strace.wait(TIMEOUT)
-        finally:
-            if strace.returncode is None:
-                with suppress(ProcessLookupError):
-                    os.killpg(strace.pid, signal.SIGKILL)
-                strace.wait()
-        self.calls.extend(self.parse(strace.pid))
+        strace = Child("strace", *options, *command)
+        yield strace
+        if strace.is_running():
+            self.kill_between_calls()
+            strace.finish(None, TIMEOUT)
+        self.calls.extend(self.parse(strace.process.pid))
 
     def kill_between_calls(self) -> None:
         """A call that the kill interrupts would have an unknown result, so all threads are stopped first."""
@@ -86,7 +69,7 @@ class Recorder:
             stopped = re.findall(r"^(\d+) +\S+ --- stopped by", self.trace.read_text(), re.MULTILINE)
             return set(os.listdir(f"/proc/{process}/task")) <= set(stopped)
 
-        wait_until("the process has stopped", has_stopped)
+        wait_for("the process to stop", has_stopped, TIMEOUT)
         os.kill(process, signal.SIGKILL)
 
     def parse(self, process: int) -> Iterator[Call]:

@@ -5,13 +5,12 @@ import mimetypes
 import re
 import subprocess
 import sys
-import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager
 from functools import cache
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from urllib.parse import urlsplit
+
+from kit import NOT_FOUND, Request, Response, Site
 
 HERE = Path(__file__).resolve().parent
 NAMES = ["Alpine Kettle", "Crème Skillet", "Salt & Pepper Mill", "O'Neill Jacket", "東京 Lantern"]
@@ -31,34 +30,15 @@ def packages() -> Path:
 def serve(respond: Callable[[str], Reply]) -> Iterator[str]:
     """Gives the origin of a server that passes the path of each request to `respond`."""
 
-    class Handler(BaseHTTPRequestHandler):
-        protocol_version = "HTTP/1.1"
-        disable_nagle_algorithm = True
+    def answer(request: Request) -> Response:
+        if not (reply := respond(request.path)):
+            return NOT_FOUND
+        media_type, body = reply
+        headers = {"Cache-Control": "max-age=3600"} if media_type.endswith(("javascript", "css")) else {}
+        return Response(body, f"{media_type}; charset=utf-8", headers=headers)
 
-        def handle(self) -> None:
-            with suppress(ConnectionError):
-                super().handle()
-
-        def do_GET(self) -> None:
-            reply = respond(urlsplit(self.path).path)
-            media_type, body = reply or ("text/plain", b"Not found\n")
-            self.send_response_only(200 if reply else 404)
-            self.send_header("content-type", f"{media_type}; charset=utf-8")
-            self.send_header("content-length", str(len(body)))
-            if media_type.endswith(("javascript", "css")):
-                self.send_header("cache-control", "max-age=3600")
-            self.end_headers()
-            self.wfile.write(body)
-
-    class Server(ThreadingHTTPServer):
-        request_queue_size = 256
-
-    with Server(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()
+    with closing(Site(default=answer)) as site:
+        yield site.url("")
 
 
 def json_reply(value: object) -> Reply:

@@ -10,20 +10,16 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
-import tempfile
 from collections import Counter
-from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "bench"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
 
 import oracle
 from app_server import application
-from idle import Cluster
-from spider import ENVIRONMENT
+from kit import Cluster, cleanup, dolomedes, temporary_directory, use_binary
 
 MODES = ["always", "auto", "cluster"]
 BROWSERS = "2"
@@ -42,24 +38,16 @@ class App:
 APPS = {"docsify": App("#main h1", 9), "vue": App("main article", 8), "swagger": App(".opblock", 7)}
 
 
-class RenderingCluster(Cluster):
-    def __init__(self, binary: str, cleanup: ExitStack, browser: str) -> None:
-        self.browser = browser
-        super().__init__(binary, cleanup)
-
-    def start_node(self, *flags: str) -> None:
-        super().start_node(*flags, "--browser", self.browser, "--browsers", BROWSERS)
-
-    def crawl(self, name: str, start: str, out: Path) -> None:
-        self.run("job", "submit", "--name", name, "--seed", start, "--render", "always", *OPTIONS)
-        self.run("job", "wait", name)
-        self.run("job", "export", name, "--out", str(out))
+def run_job(cluster: Cluster, name: str, start: str, out: Path) -> None:
+    cluster.wait_until_all_vote()
+    cluster("job", "submit", "--name", name, "--seed", start, "--render", "always", *OPTIONS)
+    cluster("job", "wait", name)
+    cluster("job", "export", name, "--out", out)
 
 
-def crawl(binary: str, browser: str, mode: str, start: str, out: Path) -> None:
-    command = [binary, "crawl", start, *OPTIONS, "--render", mode, "--browser", browser, "--browsers", BROWSERS]
-    command += ["--out", str(out), "--data-dir", f"{out}-data"]
-    subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=True)
+def crawl(browser: str, mode: str, start: str, out: Path) -> None:
+    flags = [*OPTIONS, "--render", mode, "--browser", browser, "--browsers", BROWSERS]
+    dolomedes("crawl", start, *flags, "--out", out, "--data-dir", f"{out}-data").finish(timeout=TIMEOUT_SECONDS)
 
 
 def text_differences(ours: str, theirs: oracle.Text) -> list[str]:
@@ -110,13 +98,13 @@ def main() -> None:
     parser.add_argument("--modes", nargs="+", choices=MODES, default=MODES)
     parser.add_argument("--json", action="store_true", help="print one JSON object per application and mode")
     args = parser.parse_args()
-    binary = os.path.abspath(shutil.which(args.binary) or sys.exit(f"cannot run {args.binary}; check the path"))
+    use_binary(args.binary)
     browser = os.path.abspath(shutil.which(args.browser) or sys.exit(f"cannot run {args.browser}; install it"))
     signal.signal(signal.SIGTERM, lambda received, _: sys.exit(128 + received))
 
     failed = False
-    with ExitStack() as cleanup:
-        scratch = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="dolomedes-apps-"))
+    with cleanup:
+        scratch = temporary_directory()
         cluster = None
         for name in dict.fromkeys(args.apps):
             start = cleanup.enter_context(application(name))
@@ -127,13 +115,13 @@ def main() -> None:
                 out = Path(scratch, f"{name}-{mode}")
                 try:
                     if mode == "cluster":
-                        cluster = cluster or RenderingCluster(binary, cleanup, browser)
-                        cluster.crawl(name, start, out)
+                        cluster = cluster or Cluster(3, "--browser", browser, "--browsers", BROWSERS, tls=True, timeout=120)
+                        run_job(cluster, name, start, out)
                     else:
-                        crawl(binary, browser, mode, start, out)
+                        crawl(browser, mode, start, out)
                     found = differences(out, start, expected)
-                except subprocess.SubprocessError as error:
-                    found = [f"{error}\n{getattr(error, 'stderr', '')}"]
+                except AssertionError as error:
+                    found = [str(error)]
                 failed |= bool(found)
                 result = {"app": name, "mode": mode, "routes": len(expected), "words": words, "differences": found}
                 line = f"{name:8} {mode:8} {len(expected)} routes, {words} words, {len(found)} differences"

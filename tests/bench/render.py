@@ -23,10 +23,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "apps"))
+sys.path += [str(Path(__file__).resolve().parents[1] / name) for name in ("apps", "python")]
 
 import app_server
-import process_tree
+from kit import process_tree
 from spider import ENVIRONMENT, compare
 
 TIMEOUT_SECONDS = 3600

@@ -8,15 +8,17 @@ import argparse
 import http.client
 import json
 import os
-import re
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+
+from kit import Node, cpu_seconds, temporary_directory, use_binary
 
 FLAGS = ["--allow-net", "127.0.0.0/8", "--delay", "0", "--per-host", "16"]
 TIMEOUT = 120
@@ -37,26 +39,6 @@ def crawl(binary: str, url: str, pages: int | None, directory: Path) -> tuple[li
     if not urls:
         sys.exit(f"the crawl of {url} found no page")
     return urls, cpu / len(records)
-
-
-def is_ready(address: str) -> bool:
-    with closing(http.client.HTTPConnection(address, timeout=TIMEOUT)) as connection:
-        connection.request("GET", "/readyz")
-        return connection.getresponse().status == 200
-
-
-def wait_for_address(server: subprocess.Popen[bytes], log: Path) -> str:
-    deadline = time.monotonic() + TIMEOUT
-    while not ((match := re.search(r"http://(127\.0\.0\.1:\d+)", log.read_text())) and is_ready(match[1])):
-        if server.poll() is not None or time.monotonic() > deadline:
-            sys.exit(f"serve did not start:\n{log.read_text()}")
-        time.sleep(0.05)
-    return match[1]
-
-
-def cpu_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def peak_rss_mib(pid: int) -> float:
@@ -88,10 +70,10 @@ def measure(address: str, pid: int, urls: list[str], clients: int, crawl_cpu: fl
     queue: SimpleQueue[str | None] = SimpleQueue()
     for url in [*urls, *[None] * clients]:
         queue.put(url)
-    start, cpu = time.monotonic(), cpu_seconds(pid)
+    start, cpu = time.monotonic(), cpu_seconds(pid, with_reaped_children=True)
     with ThreadPoolExecutor(clients) as pool:
         refusals = sum(pool.map(client, [address] * clients, [queue] * clients))
-    seconds, cpu = time.monotonic() - start, (cpu_seconds(pid) - cpu) / len(urls)
+    seconds, cpu = time.monotonic() - start, (cpu_seconds(pid, with_reaped_children=True) - cpu) / len(urls)
     return {
         "clients": clients,
         "scrapes": len(urls),
@@ -111,18 +93,10 @@ def main() -> None:
     parser.add_argument("--pages", type=int, help="stop the crawl after this many pages")
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="dolomedes-bench-") as name:
-        directory = Path(name)
-        urls, crawl_cpu = crawl(arguments.binary, arguments.url, arguments.pages, directory)
-        command = [arguments.binary, "serve", "--listen", "127.0.0.1:0", "--browser", "none", "--politeness-per-job", *FLAGS]
-        with open(directory / "log", "w") as log:
-            server = subprocess.Popen([*command, "--data-dir", str(directory / "serve")], stdout=log, stderr=log)
-        try:
-            address = wait_for_address(server, directory / "log")
-            runs = [measure(address, server.pid, urls, arguments.clients * factor, crawl_cpu) for factor in (1, 10)]
-        finally:
-            server.kill()
-            server.wait()
+    use_binary(arguments.binary)
+    urls, crawl_cpu = crawl(arguments.binary, arguments.url, arguments.pages, temporary_directory())
+    node = Node("--browser", "none", "--politeness-per-job", *FLAGS, command="serve")
+    runs = [measure(node.http_address, node.process.pid, urls, arguments.clients * factor, crawl_cpu) for factor in (1, 10)]
     if arguments.json:
         print(json.dumps({"pages": len(urls), "crawl_cpu_ms_per_page": crawl_cpu * 1000, "serve": runs}))
         return

@@ -9,7 +9,6 @@ import argparse
 import json
 import os
 import resource
-import socket
 import statistics
 import subprocess
 import sys
@@ -18,20 +17,19 @@ import threading
 from collections import Counter
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+
+from kit import Request, Response, Site, free_port
 
 # Bytes by path, as evidence that telemetry was on.
 RECEIVED: Counter[str] = Counter()
 
 
-class Collector(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def do_POST(self) -> None:
-        RECEIVED[self.path] += len(self.rfile.read(int(self.headers["content-length"])))
-        self.send_response_only(200)
-        self.send_header("content-length", "0")
-        self.end_headers()
+def collect(request: Request) -> Response:
+    RECEIVED[request.path] += len(request.body)
+    return Response(content_type="application/x-protobuf")
 
 
 def scrape(address: str, stop: threading.Event) -> None:
@@ -63,8 +61,7 @@ def crawl(command: list[str], variables: dict[str, str]) -> float:
 
 
 def observed_crawl(command: list[str], collector_port: int, ratio: float) -> float:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     variables = {
         "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{collector_port}",
         "OTEL_TRACES_SAMPLER": "parentbased_traceidratio",
@@ -89,14 +86,13 @@ def main() -> None:
     if args.rounds < 1:
         parser.error("--rounds must be at least 1")
 
-    collector = ThreadingHTTPServer(("127.0.0.1", 0), Collector)
-    threading.Thread(target=collector.serve_forever, daemon=True).start()
+    collector = Site(default=collect)
     command = [args.binary, "crawl", args.url, *args.arguments]
     crawl(command, {})
     off, on = [], []
     for number in range(1, args.rounds + 1):
         off.append(crawl(command, {"OTEL_SDK_DISABLED": "true"}))
-        on.append(observed_crawl(command, collector.server_port, args.ratio))
+        on.append(observed_crawl(command, collector.port, args.ratio))
         print(f"round {number}: {off[-1]:.1f} µs per page without telemetry, {on[-1]:.1f} with", file=sys.stderr)
     if not (RECEIVED["/v1/traces"] and RECEIVED["/metrics"]):
         sys.exit("the crawls ended without a trace or without a scrape; use a larger site")

@@ -1,11 +1,18 @@
-"""Gives the tests their binary, and ends the servers and processes of each one."""
+"""Gives the tests their binary, ends the sites and processes of each one, and fails one that leaves a node running."""
 
 import os
+import signal
+import uuid
 
 import pytest
 
 from api import harness as api
-from render import harness as render
+from kit import cleanup, process_tree, wait_for
+
+# Every program inherits this variable, so a node is found also after its parent has exited.
+OWNER_VARIABLE, OWNER = "TEST_PROCESS_OWNER", uuid.uuid4().hex
+# For a node that is already stopping.
+EXIT_SECONDS = 10
 
 
 def pytest_addoption(parser):
@@ -15,7 +22,7 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if not os.access(os.environ.get("DOLOMEDES_BIN", ""), os.X_OK):
         raise pytest.UsageError("DOLOMEDES_BIN is not a program; use `tests/run --python`")
-    api.settings.binary = os.environ["DOLOMEDES_BIN"]
+    os.environ[OWNER_VARIABLE] = OWNER
     api.settings.site = config.getoption("site")
     for name in list(os.environ):
         if name.lower().endswith("_proxy") or name.startswith(("FIRECRAWL_", "DOLOMEDES_TOKEN")):
@@ -31,7 +38,28 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.timeout(0))
 
 
+def running_nodes():
+    nodes = []
+    for process in process_tree.all_processes():
+        subcommand = process_tree.read(process.pid, "cmdline").split("\0")[1:2]
+        if subcommand in (["node"], ["serve"], ["mcp"]) and OWNER in process_tree.read(process.pid, "environ"):
+            nodes.append(process)
+    return nodes
+
+
 @pytest.fixture(autouse=True)
-def cleanup():
-    with api.cleanup, render.cleanup:
+def no_node_is_left():
+    yield
+    try:
+        wait_for("the nodes to end", lambda: not running_nodes(), EXIT_SECONDS)
+    except AssertionError:
+        left = running_nodes()
+        for node in left:
+            node.signal(signal.SIGKILL)
+        pytest.fail(f"the test left nodes running; start them with kit.Node: {', '.join(map(str, left))}", pytrace=False)
+
+
+@pytest.fixture(autouse=True)
+def release_resources(no_node_is_left):
+    with cleanup:
         yield

@@ -7,46 +7,33 @@
 Needs lxml, markdown-it-py and pandas.
 """
 
-import contextlib
-import functools
 import gzip
-import http.server
 import io
 import json
 import re
 import subprocess
 import sys
 import tempfile
-import threading
 import urllib.parse
-from collections.abc import Iterator
 from pathlib import Path
 
 import lxml.html
 import pandas
 from markdown_it import MarkdownIt
 
+from kit import Response, Site, cleanup
+
 HIDDEN = "//head|//script|//style|//template|//svg|//iframe|//annotation|//*[@hidden][@hidden!='until-found']"
-
-
-@contextlib.contextmanager
-def serve(directory: Path) -> Iterator[str]:
-    class Files(http.server.SimpleHTTPRequestHandler):
-        extensions_map = {".html": "text/html; charset=utf-8"}
-
-        def log_message(self, *_: object) -> None:
-            pass
-
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Files, directory=directory)) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}/"
-        server.shutdown()
 
 
 def contents(binary: str, directory: Path, *options: str) -> dict[str, str]:
     """The content of each HTML file below `directory`, by its path."""
     names = [str(path.relative_to(directory)) for path in sorted(directory.rglob("*.html"))]
-    with serve(directory) as base, tempfile.TemporaryDirectory() as work:
+    site = Site()
+    for name in names:
+        site.routes[f"/{urllib.parse.quote(name)}"] = Response((directory / name).read_bytes(), "text/html; charset=utf-8")
+    base = site.url()
+    with cleanup, tempfile.TemporaryDirectory() as work:
         seeds = "\n".join(base + urllib.parse.quote(name) for name in names)
         limits = ["--allow-net", "127.0.0.1/32", "--delay", "0", "--per-host", "4", "--max-depth", "0", "--quiet"]
         command = [binary, "crawl", "--seeds", "-", *limits, *options]

@@ -5,8 +5,8 @@ import statistics
 
 import pytest
 
-from render.harness import Request, Response, cleanup, html, process_status
-from results.harness import Cluster, Shop
+from kit import Request, Response, cleanup, cpu_seconds, html
+from results.harness import ShopCluster, Shop
 
 pytestmark = pytest.mark.timeout(0)
 HOSTS, PAGES, PAIRS = 30, 300, 3
@@ -22,24 +22,24 @@ class Articles(Shop):
         return html("".join(links + random.choices(PARAGRAPHS, k=40)))
 
 
-def cpu_ticks(copies: int, options: list[str]) -> int:
+def job_cpu_seconds(copies: int, options: list[str]) -> float:
     with cleanup:
-        cluster = Cluster(3)
+        cluster = ShopCluster(3)
 
-        def ticks() -> int:
-            return sum(int(field) for node in cluster.nodes for field in process_status(node.child.process.pid)[11:13])
+        def used() -> float:
+            return sum(cpu_seconds(node.process.pid) for node in cluster.nodes)
 
-        before = ticks()
+        before = used()
         job = cluster.submit(Articles(HOSTS, PAGES), "--copies", copies, "--traps", "off", "--wait", *options)
         assert (job["pages"], job["missing_copies"]) == (HOSTS * PAGES, [])
-        return ticks() - before
+        return used() - before
 
 
 @pytest.mark.parametrize("options", [[], ["--warc"]])
 def test_cpu_of_two_copies(options):
     ratios = []
     for _ in range(PAIRS):
-        one, two = cpu_ticks(1, options), cpu_ticks(2, options)
-        print(f"one copy: {one} ticks, two: {two}", flush=True)
+        one, two = job_cpu_seconds(1, options), job_cpu_seconds(2, options)
+        print(f"one copy: {one:.2f} CPU-seconds, two: {two:.2f}", flush=True)
         ratios.append(two / one)
     print(f"{options}: median ratio: {statistics.median(ratios):.2f}")

@@ -4,17 +4,10 @@ With DOLOMEDES_SCREENSHOTS set to a directory, a screenshot of each state is sav
 """
 
 import csv
-import html
 import json
-import os
-import re
-import subprocess
 import sys
-import tempfile
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from collections.abc import Callable
+from html import escape
 from pathlib import Path
 
 from selenium.common import exceptions
@@ -23,6 +16,7 @@ from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 
 from dashboard import Browser, card
+from kit import Node, Response, Site, cleanup, html, links, temporary_directory
 
 MARKUP = '<img src=/ran onerror="window.ran=1"><script>window.ran=1</script>'
 # More than the 50 rows that the dashboard reads at a time.
@@ -41,28 +35,13 @@ NOT_READY = (
 )
 
 
-class Shop(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        status, media_type = 200, "text/html"
-        if self.path == "/":
-            links = "".join(f'<a href="{path}">Link</a>' for path in [*PRODUCTS, "/gone", "/cart"])
-            body = f"<title>Shop</title>{links}"
-        elif self.path in PRODUCTS:
-            title, price = PRODUCTS[self.path]
-            title = html.escape(title)
-            body = f"<title>{title}</title><h1>{title}</h1><p>It is <b>solid</b> wood.</p><p class=price>${price}</p>"
-        elif self.path == "/robots.txt":
-            media_type, body = "text/plain", "User-agent: *\nDisallow: /cart\n"
-        else:
-            status, body = 404, ""
-        self.send_response(status)
-        self.send_header("Content-Type", media_type)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body.encode())
-
-    def log_message(self, *_: object) -> None:
-        pass
+def shop() -> Site:
+    site = Site({"/robots.txt": Response("User-agent: *\nDisallow: /cart\n")}, default=Response("", "text/html", 404))
+    site.routes["/"] = html(links(*PRODUCTS, "/gone", "/cart"), "Shop")
+    for path, (name, price) in PRODUCTS.items():
+        title = escape(name)
+        site.routes[path] = html(f"<h1>{title}</h1><p>It is <b>solid</b> wood.</p><p class=price>${price}</p>", title)
+    return site
 
 
 class User(Browser):
@@ -266,37 +245,13 @@ def delete_job(user: User) -> None:
     user.expect(card("Jobs"), "No jobs yet")
 
 
-@contextmanager
-def serve(binary: str, directory: Path, user: User) -> Iterator[str]:
-    options = "--listen 127.0.0.1:0 --allow-net 127.0.0.1/32 --delay 0 --browser none".split()
-    log = directory / "serve.log"
-    with log.open("w") as output:
-        server = subprocess.Popen([binary, "serve", "--data-dir", directory / "data", *options], stdout=output, stderr=output)
-
-    def address() -> re.Match[str] | None:
-        assert server.poll() is None, "serve has exited"
-        return re.search(r"http://127\.0\.0\.1:\d+(?=\D)", log.read_text())
-
-    try:
-        user.wait("the address of serve", address)
-        yield address()[0]
-    except BaseException:
-        print(log.read_text(), file=sys.stderr)
-        raise
-    finally:
-        server.kill()
-        server.wait()
-
-
 def test_the_dashboard_runs_a_crawl() -> None:
-    binary = os.environ["DOLOMEDES_BIN"]
-    shop = ThreadingHTTPServer(("127.0.0.1", 0), Shop)
-    threading.Thread(target=shop.serve_forever, daemon=True).start()
-    site = f"http://127.0.0.1:{shop.server_port}"
-    with tempfile.TemporaryDirectory() as directory, User() as user, serve(binary, Path(directory), user) as url:
-        downloads = Path(directory, "downloads")
+    site, downloads = shop().url(""), temporary_directory() / "downloads"
+    server = Node("--allow-net", "127.0.0.1/32", "--delay", "0", "--browser", "none", command="serve")
+    cleanup.callback(lambda: print(server.stderr, file=sys.stderr))
+    with User() as user:
         user.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(downloads)})
-        user.get(url)
+        user.get(server.url)
         from_url_to_items(user, site)
         start_job(user, site)
         explain_errors(user, site)

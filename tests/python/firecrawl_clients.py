@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from mcp import Client, StdioServerParameters
 
-from api.harness import Gate, Site, contains, each_once, equal, html, links, serve, temporary_directory, wait_for
+from api.harness import serve
+from kit import Gate, Site, contains, each_once, equal, html, links, temporary_directory, wait_for
 
 CLIENTS = Path.home() / ".cache/dolomedes-clients"
 PROGRAMS = CLIENTS / "node_modules/.bin"

@@ -8,13 +8,14 @@ import json
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
 import grpc
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+
+from kit import Request, Response, Site
 
 Row = dict[str, Any]
 Decoder = Callable[[bytes], Iterator[Row]]
@@ -56,18 +57,11 @@ def show(rows: Iterator[Row]) -> None:
         print("".join(json.dumps(row) + "\n" for row in rows), end="", flush=True)
 
 
-class HttpHandler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["content-length"]))
-        if self.headers["content-encoding"] == "gzip":
-            body = gzip.decompress(body)
-        show({"/v1/traces": spans, "/v1/logs": logs, "/v1/metrics": metrics}[self.path](body))
-        self.send_response_only(200)
-        self.send_header("content-type", "application/x-protobuf")
-        self.send_header("content-length", "0")
-        self.end_headers()
+def http_export(request: Request) -> Response:
+    assert request.method == "POST"
+    body = gzip.decompress(request.body) if request.headers["content-encoding"] == "gzip" else request.body
+    show({"/v1/traces": spans, "/v1/logs": logs, "/v1/metrics": metrics}[request.path](body))
+    return Response(content_type="application/x-protobuf")
 
 
 def grpc_service(signal: str, decode: Decoder) -> grpc.GenericRpcHandler:
@@ -84,10 +78,9 @@ def main() -> None:
     grpc_server = grpc.server(ThreadPoolExecutor(4), services)
     grpc_port = grpc_server.add_insecure_port("127.0.0.1:0")
     grpc_server.start()
-    http_server = ThreadingHTTPServer(("127.0.0.1", 0), HttpHandler)
-    ports = {"grpc": grpc_port, "http/protobuf": http_server.server_port}
+    ports = {"grpc": grpc_port, "http/protobuf": Site(default=http_export).port}
     print(json.dumps({protocol: f"http://127.0.0.1:{port}" for protocol, port in ports.items()}), flush=True)
-    http_server.serve_forever()
+    grpc_server.wait_for_termination()
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
 """The S3 sink and snapshots on a real store that checks signatures. `tests/run --long` runs it."""
 
 import json
-import socket
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from pyarrow.fs import FileSelector, S3FileSystem
 
-from render.harness import Child, Crawl, temporary_directory, wait_for, write_file
+from kit import Child, free_port, temporary_directory, wait_for, write_file
+from render.harness import Crawl
 from results.harness import RULES, Shop
 from results.incidents import back_up_and_restore, use_store
 
@@ -17,8 +17,7 @@ USER = {"name": "test", "credentials": [{"accessKey": "example", "secretKey": "e
 
 def start_store():
     names = [f"{part}.port{kind}" for part in ["master", "volume", "filer", "s3"] for kind in ["", ".grpc"]]
-    with ExitStack() as sockets:
-        ports = {name: sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for name in names}
+    ports = {name: free_port() for name in names}
     config = write_file("s3.json", json.dumps({"identities": [USER]}))
     flags = ["-ip=127.0.0.1", "-s3", f"-s3.config={config}", "-s3.port.iceberg=0", "-master.telemetry=false"]
     flags += ["-master.volumeSizeLimitMB=64", "-volume.max=50", *(f"-{name}={port}" for name, port in ports.items())]

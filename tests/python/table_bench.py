@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from render.harness import Server, dolomedes, write_file
+from kit import Server, dolomedes, write_file
 from tables.harness import PAGED, Postgres, Spider, hits, page_number
 
 pytestmark = pytest.mark.timeout(0)

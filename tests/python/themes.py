@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from render.harness import LOCAL, NOT_FOUND, Response, Server, crawl, dolomedes, rule_file, temporary_directory
+from kit import NOT_FOUND, Response, Server, dolomedes, temporary_directory
+from render.harness import LOCAL, crawl, rule_file
 
 TOOLS = Path.home() / ".cache/dolomedes-themes/bin"
 MANUAL = sorted(path for path in (Path(__file__).parents[2] / "docs").glob("*.md") if path.stem != "commands")[:16]

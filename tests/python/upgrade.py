@@ -15,8 +15,9 @@ import pyarrow.parquet
 import pytest
 from fixture_shop import FIRST_EDITION, SECOND_EDITION, URL, open_shop
 
-from render.harness import Child, dolomedes, json_lines
-from results.harness import Cluster, Node, content
+from kit import Child, Node, dolomedes
+from render.harness import json_lines
+from results.harness import ShopCluster, content
 
 ROOT = Path(__file__).parents[2]
 CHANGES = dict.fromkeys("adeh", "unchanged") | dict.fromkeys("bf", "changed") | {"i": "new"}
@@ -120,7 +121,7 @@ def assert_job_continues(cluster, shop):
 
 def test_a_scheduled_job_keeps_its_times_and_copies(shop):
     unpack("cluster.tar.gz")
-    cluster = Cluster(1, data=Path("first"))
+    cluster = ShopCluster(1, data=Path("first"))
     cluster.nodes.append(Node("--join", cluster.nodes[0].address, data=Path("second")))
     assert_two_good_copies(cluster)
     assert_job_is_as_released(cluster)
@@ -130,6 +131,6 @@ def test_a_scheduled_job_keeps_its_times_and_copies(shop):
 def test_a_snapshot_restores_its_results_and_fetches_nothing_again(shop):
     unpack("snapshot.tar.gz")
     dolomedes("snapshot", "restore", "latest", "--from", "snapshot", "--data-dir", "restored", "--insecure").finish()
-    cluster = Cluster(2, data=Path("restored"))
+    cluster = ShopCluster(2, data=Path("restored"))
     assert_job_is_as_released(cluster)
     assert_job_continues(cluster, shop)

@@ -10,7 +10,8 @@ from urllib.parse import unquote
 
 import pytest
 
-from render.harness import Child, Crawl, Response, Server, temporary_directory
+from kit import Child, Response, Server, temporary_directory
+from render.harness import Crawl
 
 ARTICLES = 60
 # A crawl that is still going after this many pages has to name the cause.

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from render.harness import Child, Crawl, dolomedes, json_lines, temporary_directory
+from kit import Child, dolomedes, temporary_directory
+from render.harness import Crawl, json_lines
 from tables.harness import HITS, Spider
 
 CONFIG = """<?php

@@ -10,11 +10,14 @@ from urllib.parse import quote, urlsplit
 import pytest
 from firecrawl import Firecrawl
 from firecrawl.v2.types import ScrapeOptions
-from .harness import (
-    TIMEOUT, Gate, Response, Site, cleanup, contains, dolomedes, each_once, equal, html, links, redirect,
-    serve, settings, temporary_directory, set_copies, three_nodes, wait_for,
-)  # fmt: skip
 from langchain_community.document_loaders import FireCrawlLoader
+
+from kit import (
+    TIMEOUT, Gate, Response, Site, cleanup, contains, each_once, equal, html, links, output_of, redirect,
+    temporary_directory, wait_for,
+)  # fmt: skip
+
+from .harness import serve, set_copies, settings, three_nodes
 
 POLL = {"poll_interval": 0.2, "timeout": TIMEOUT}
 PROSE = "Raft spiders hunt on the surface of ponds, and feel the ripples of their prey with their front legs. " * 6
@@ -23,7 +26,8 @@ ARTICLE = html(
     f'<main><h1>Spiders</h1><p>{PROSE}</p><p>Größe: <b>22 mm</b>. <a href="b">Next page</a></p>'
     '<p class="advert">Buy a net</p><p class="price">12.50</p></main><footer>Small print</footer>',
     "Spiders &amp; ponds",
-    '<meta name="description" content="About spiders"><meta property="og:title" content="Shared title">',
+    head='<meta name="description" content="About spiders"><meta property="og:title" content="Shared title">',
+    lang="en",
 )
 RULES = {"rules": [{"name": "offer", "each": {"css": ".price"}, "fields": {"price": {"xpath": ".", "type": "number"}}}]}
 DOCS = ["/docs/", "/docs/a", "/docs/b", "/docs/deep/c", "/docs/unlinked"]
@@ -408,7 +412,7 @@ def test_cross_site():
 
 def test_tokens():
     api, site = serve("--require-token"), manual()
-    read, write = (dolomedes("cluster", "token", "create", "--role", role, "--data-dir", api.data) for role in ["read", "write"])
+    read, write = (output_of("cluster", "token", "create", "--role", role, "--data-dir", api.data) for role in ["read", "write"])
     url = site.url("/blog")
 
     def call(token, method, path, body=None):
@@ -437,7 +441,7 @@ def test_tokens():
     call(read, "DELETE", f"/v2/crawl/{job}").refused(403)
     equal({call(read, "GET", path).status for path in reads}, {200})
     contains(str([str(request.headers) for request in site.log]), but_not=[write])
-    dolomedes("cluster", "token", "revoke", write, "--data-dir", api.data)
+    output_of("cluster", "token", "revoke", write, "--data-dir", api.data)
     wait_for("the revocation", lambda: call(write, "GET", "/v1/jobs").status == 401)
 
 
@@ -480,7 +484,7 @@ def test_jobs():
     equal(api.get(f"/v1/jobs/docs/why?url={quote(site.url('/docs/a'))}")["state"], "fetched")
     equal(api.get("/v1/jobs/docs")["name"], "docs")
     equal([job["name"] for job in api.get("/v1/jobs")["jobs"]], ["docs"])
-    contains(dolomedes("job", "list", "--data-dir", api.data), "docs")
+    contains(output_of("job", "list", "--data-dir", api.data), "docs")
     api.call("DELETE", "/v1/jobs/docs").ok()
     api.call("GET", "/v1/jobs/docs/pages").refused(404)
 
@@ -526,7 +530,7 @@ def test_failover(copies):
     wait_for("the first pages", lambda: len(nodes[1].client.get_crawl_status(job).data) == 4 * len(hosts))
     set_copies(nodes[0], job, copies)
     nodes.sort(key=lambda node: -sum(path.stat().st_size for path in node.data.glob("jobs/*/out/pages.jsonl")))
-    killed = nodes[0].announced(r"(node \d+) of cluster")
+    killed = f"node {nodes[0].id}"
     before, last = nodes[0].stream(f"/v1/jobs/{job}/pages")
     nodes[0].kill()
     gate.opened.set()
@@ -575,7 +579,7 @@ def reference():
     out = temporary_directory()
     flags = ["--allow-net", "127.0.0.0/8", "--delay", "0", "--per-host", "4", "--scope", "prefix"]
     flags += ["--content", "markdown", "--main-content", "--out", out / "out", "--data-dir", out / "data"]
-    dolomedes("crawl", settings.site, *flags, timeout=SITE_TIMEOUT)
+    output_of("crawl", settings.site, *flags, timeout=SITE_TIMEOUT)
     with open(out / "out/pages.jsonl") as lines:
         pages = {record["url"]: record.get("content") for record in map(json.loads, lines) if record["status"] == 200}
     assert len(pages) > 1, pages

@@ -8,8 +8,10 @@ from firecrawl import V1FirecrawlApp
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 
-from .contract import SECRET, receiver
-from .harness import Gate, Response, Site, contains, dolomedes, each_once, equal, html, links, redirect, serve, wait_for
+from kit import Gate, Response, Site, contains, each_once, equal, html, links, output_of, redirect, wait_for
+
+from .contract import SECRET, posts, receiver
+from .harness import serve
 
 
 def pages(*paths):
@@ -77,12 +79,12 @@ def test_tags_cannot_imitate_our_keys():
 def test_a_watcher_gets_each_document_with_its_token_as_the_subprotocol():
     gate = Gate(html("Last"))
     server, site = serve("--allow-http", "crawler"), Site({"/": html(links("/a")), "/a": gate})
-    token = dolomedes("cluster", "token", "create", "--role", "write", "--data-dir", server.data)
+    token = output_of("cluster", "token", "create", "--role", "write", "--data-dir", server.data)
     headers = {"Authorization": f"Bearer {token}", "Host": "crawler:3002"}
     job = server.call("POST", "/v2/crawl", {"url": site.url()}, headers).ok()["id"]
     server.call("GET", "/v1/jobs", headers={"Host": "crawler:3002"}).refused(401)
     server.call("GET", "/v1/jobs", headers={**headers, "Host": "other:3002"}).refused(403, "--allow-http")
-    address = f"ws://{server.address}/v2/crawl/{job}"
+    address = f"ws://{server.http_address}/v2/crawl/{job}"
     with pytest.raises(InvalidStatus, match="401"):
         connect(address, subprotocols=["wrong"])
     with connect(address, subprotocols=[token]) as socket:
@@ -94,7 +96,7 @@ def test_a_watcher_gets_each_document_with_its_token_as_the_subprotocol():
 
 def test_page_webhooks_come_in_order_and_survive_a_crash():
     gate = Gate(Response())
-    hook = receiver(lambda request: gate(request) if len(hook.posts) == 3 else Response())
+    hook = receiver(lambda request: gate(request) if len(posts(hook)) == 3 else Response())
     quiet = receiver(Response())
     server, site = serve("--webhook-secret", SECRET), Site({"/": html(links("/a", "/b")), **pages("/a", "/b")})
     unheard = server.client.start_crawl(site.url(), webhook={"url": quiet.url("/hook"), "events": ["failed"]}).id
@@ -104,8 +106,8 @@ def test_page_webhooks_come_in_order_and_survive_a_crash():
     server.start()
     for name in [job, unheard]:
         wait_for("the delivery", lambda: server.get(f"/v1/jobs/{name}")["webhook"] is None)
-    events = {event["webhookId"]: event for event in (json.loads(body) for _, body in hook.posts)}
-    assert len(events) < len(hook.posts) and not quiet.posts
+    events = {event["webhookId"]: event for event in (json.loads(body) for _, body in posts(hook))}
+    assert len(events) < len(posts(hook)) and not posts(quiet)
     equal([event["type"] for event in events.values()], ["crawl.started", *["crawl.page"] * 3, "crawl.completed"])
     each_once([page["metadata"]["url"] for event in events.values() for page in event["data"]], site.urls("/", "/a", "/b"))
 

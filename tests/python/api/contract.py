@@ -9,38 +9,20 @@ import sys
 from contextlib import closing
 
 import pyarrow.parquet
-from .harness import (
-    Gate,
-    Handler,
-    Response,
-    Site,
-    contains,
-    dolomedes,
-    equal,
-    html,
-    links,
-    serve,
-    temporary_directory,
-    set_copies,
-    three_nodes,
-    wait_for,
-)
+from kit import Gate, Response, Site, contains, equal, html, links, output_of, temporary_directory, wait_for
+
+from .harness import serve, set_copies, three_nodes
 
 SECRET = "a key for signatures"
 RULES = "rules: [{name: product, match: {url: /p}, fields: {name: {css: h1}, price: {css: b, type: number}}}]"
 
 
-class Receiver(Handler):
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        self.server.posts.append((self.headers, body))
-        self.do_GET()
-
-
 def receiver(route, address="127.0.0.1"):
-    site = Site({"/hook": route}, address)
-    site.RequestHandlerClass, site.posts = Receiver, []
-    return site
+    return Site({"/hook": route}, address)
+
+
+def posts(site):
+    return [(request.headers, request.body) for request in site.log if request.method == "POST"]
 
 
 def shop(server, **more):
@@ -80,8 +62,8 @@ def test_a_webhook_is_signed_and_survives_a_crash():
     gate.opened.set()
     server.start()
     wait_for("the delivery", lambda: server.get("/v1/jobs/shop")["webhook"] is None)
-    assert len(hook.posts) >= 2
-    headers, body = hook.posts[-1]
+    assert len(posts(hook)) >= 2
+    headers, body = posts(hook)[-1]
     equal(headers["X-Firecrawl-Signature"], "sha256=" + hmac.new(SECRET.encode(), body, "sha256").hexdigest())
     event = json.loads(body)
     equal([event[key] for key in ["type", "id", "metadata"]], ["job.completed", "shop", {"order": 7}])
@@ -97,14 +79,14 @@ def test_a_webhook_passes_the_address_guard():
     equal(hook.connections, 0)
     allowed = serve("--webhook-secret", SECRET, "--allow-net", "127.0.0.2/32")
     allowed.client.start_crawl(Site({"/": html("Text")}).url(), webhook=hook.url("/hook"))
-    equal(json.loads(wait_for("the control", lambda: hook.posts)[0][1])["type"], "crawl.completed")
+    equal(json.loads(wait_for("the control", lambda: posts(hook))[0][1])["type"], "crawl.completed")
     serve().call("POST", "/v2/crawl", {"url": hook.url(), "webhook": hook.url()}).refused(400, "WEBHOOK_SECRET")
 
 
 def test_a_deleted_job_takes_its_webhook_along():
     hook, server = receiver(Response(status=500)), serve("--webhook-secret", SECRET)
     shop(server, webhook=hook.url("/hook"))
-    wait_for("the first attempt", lambda: hook.posts)
+    wait_for("the first attempt", lambda: posts(hook))
     server.call("DELETE", "/v1/jobs/shop").ok()
     shop(server)
     equal(server.get("/v1/jobs/shop")["webhook"], None)
@@ -112,9 +94,7 @@ def test_a_deleted_job_takes_its_webhook_along():
 
 def test_records_of_a_removed_node_are_reported_missing():
     nodes, site = three_nodes(), Site({"/": html("Text")})
-    first = nodes[0].announced(r"advertised at (\S+)\n")
-    cluster = ["--to", first, "--insecure"]
-    lost = nodes[2].announced(r"node (\d+) of cluster")
+    lost = str(nodes[2].id)
     for number in range(20):
         name, seeds = f"job{number}", [site.url("/", f"h{n}.test") for n in range(30)]
         nodes[2].call("PUT", f"/v1/jobs/{name}", {"seeds": seeds}).ok()
@@ -125,7 +105,7 @@ def test_records_of_a_removed_node_are_reported_missing():
         raise AssertionError("the node never got a host")
     set_copies(nodes[0], name, 1)
     nodes[2].kill()
-    dolomedes("cluster", "remove", lost, "--exported", *cluster)
+    output_of("cluster", "remove", lost, "--exported", *nodes[0].target())
 
     def problems():
         end = nodes[0].stream(f"/v1/jobs/{name}/pages")[1]["end"]

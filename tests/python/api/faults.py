@@ -4,7 +4,9 @@ import shutil
 
 import pytest
 
-from .harness import Site, contains, equal, html, serve, temporary_directory
+from kit import Site, contains, equal, html, temporary_directory
+
+from .harness import serve
 
 PLAIN = html("<p>Plain text</p>")
 SHELL = html('<div id="app"></div><script>app.textContent = "From a " + "script"</script>')
@@ -54,7 +56,7 @@ def test_plain_requests_need_no_working_browser():
     equal(api.scrape(site.url()).ok()["data"].get("warning"), None)
     contains(api.scrape(site.url("/shell")).ok()["data"]["warning"], "not rendered", "the snap is not installed")
     api.scrape(site.url("/shell"), render="always").refused(400, "the snap is not installed")
-    log = (api.directory / "log").read_text()
+    log = api.stderr
     equal(log.count("without running their scripts"), 1)
 
 
@@ -63,4 +65,4 @@ def test_the_next_browser_is_tried():
     path = programs(chromium_headless_shell=STUB, chromium=real)
     api, site = serve(browser=True, environment={"PATH": str(path)}), Site({"/": SHELL})
     contains(api.scrape(site.url()).ok()["data"]["markdown"], "From a script")
-    contains((api.directory / "log").read_text(), "the snap is not installed")
+    contains(api.stderr, "the snap is not installed")

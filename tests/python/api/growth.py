@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from .harness import dolomedes, serve
+from kit import output_of
+
+from .harness import serve
 
 FIXTURES = Path(__file__).parents[2] / "fixtures"
 ANNOTATIONS = {"$schema", "title", "description", "default", "examples", "definitions"}
@@ -132,7 +134,7 @@ def test_the_http_api_only_grows():
 
 
 def test_the_rule_schema_only_grows():
-    current = json.loads(dolomedes("rules", "schema"))
+    current = json.loads(output_of("rules", "schema"))
     for old in released("rules.schema.json"):
         assert schema_breaks(old, current) == []
 

@@ -5,8 +5,10 @@ import pytest
 from fixture_shop import FIRST_EDITION, open_shop
 from mcp_surface import schema_of
 
+from kit import cleanup
+
 from .growth import released, schema_breaks
-from .harness import cleanup, serve
+from .harness import serve
 
 
 def tool_breaks(old, new):

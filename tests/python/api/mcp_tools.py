@@ -7,7 +7,9 @@ import socket
 import pytest
 from mcp import Client, StdioServerParameters
 
-from .harness import Site, api_flags, contains, dolomedes, each_once, equal, html, links, serve, settings, temporary_directory, wait_for
+from kit import Site, binary, contains, each_once, equal, free_port, html, links, output_of, temporary_directory, wait_for
+
+from .harness import api_flags, serve
 
 PRODUCTS = {f"/p/{n}": {"name": f"Oak desk {n}", "price": 100.5 + n} for n in range(12)}
 
@@ -57,10 +59,9 @@ def test_over_http(mode):
 
 
 def test_two_clients_share_a_server_on_standard_input():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = free.getsockname()
+    address = ("127.0.0.1", free_port())
     flags = ["--listen", "{}:{}".format(*address), "--data-dir", str(temporary_directory()), *api_flags()]
-    command, site = StdioServerParameters(command=settings.binary, args=["mcp", *flags]), shop()
+    command, site = StdioServerParameters(command=binary(), args=["mcp", *flags]), shop()
     started, joined, left = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
     async def first():
@@ -91,7 +92,7 @@ def test_two_clients_share_a_server_on_standard_input():
 
 def test_the_guard_and_the_roles_apply():
     server, site = serve("--require-token"), shop()
-    reader = dolomedes("cluster", "token", "create", "--role", "read", "--data-dir", server.data)
+    reader = output_of("cluster", "token", "create", "--role", "read", "--data-dir", server.data)
     call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "scrape", "arguments": {"url": site.url()}}}
     headers = {"Accept": "application/json, text/event-stream", "MCP-Protocol-Version": "2025-06-18"}
     server.call("POST", "/mcp", call, headers).refused(401)

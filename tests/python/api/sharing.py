@@ -9,18 +9,19 @@ from pathlib import Path
 
 import pytest
 
-from api.harness import Gate, Response, Server, Site, api_flags, dolomedes, html, links, three_nodes, wait_for
+from api.harness import FirecrawlNode, api_flags, three_nodes
+from kit import HTTP, Gate, Response, Site, html, links, output_of, wait_for
 
 # The shared limits are in the memory of the leader of group 0, so a busy machine must not depose it.
 STEADY_LEADER = ["--election-timeout", "3s"]
 
 
-def one_node():
-    return Server("node", "--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0", "--insecure", *api_flags())
+def one_node(*more, environment=None):
+    return FirecrawlNode(HTTP, *api_flags(), *more, environment=environment)
 
 
 def ask(node, *command):
-    return json.loads(dolomedes(*command, "--json", "--to", node.announced(r"advertised at (\S+)\n"), "--insecure"))
+    return json.loads(output_of(*command, "--json", *node.target()))
 
 
 def submit(node, name, urls, *flags, delay=0):
@@ -199,7 +200,7 @@ def test_a_node_opens_a_finished_job_at_its_start_only_if_its_files_have_changed
 
     wait_for("the closed jobs", lambda: on_node("plain")["delivered"] and on_node("sharded")["delivered"])
     wait_for("the error", lambda: on_node("damaged")["trouble"])
-    assert set(re.findall(r'started: .* job="(\w+)"', (node.directory / "log").read_text())) == {"damaged"}
+    assert set(re.findall(r'started: .* job="(\w+)"', node.stderr)) == {"damaged"}
     assert on_node("plain")["sinks"] == sinks
     for name in ("plain", "sharded"):
         assert ask(node, "job", "refresh", name, "--wait")["pages"] == 2

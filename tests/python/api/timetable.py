@@ -7,22 +7,9 @@ from datetime import datetime
 
 import pytest
 
-from api.harness import (
-    TIMEOUT,
-    Gate,
-    Response,
-    Server,
-    Site,
-    api_flags,
-    dolomedes,
-    html,
-    links,
-    settings,
-    temporary_directory,
-    three_nodes,
-    wait_for,
-)
+from api.harness import three_nodes
 from api.sharing import ask, one_node, submit
+from kit import TIMEOUT, Gate, Response, Site, binary, html, links, output_of, temporary_directory, wait_for
 
 
 def seconds(job, key):
@@ -68,9 +55,9 @@ def test_a_schedule_starts_one_round_after_the_leader_is_lost_and_reports_one_th
         submit(nodes[0], name, [url], *schedule, "--shards", shards, "--first-byte-timeout", "5m", "--total-timeout", "5m")
     for name in ("plain", "sharded", "paused"):
         assert seconds(ask(nodes[0], "job", "wait", name), "next_round_at") == due
-    dolomedes("job", "pause", "paused", "--to", nodes[0].announced(r"advertised at (\S+)\n"), "--insecure")
+    output_of("job", "pause", "paused", *nodes[0].target())
     leader = ask(nodes[0], "cluster", "status")["groups"][0]["leader"]
-    [lost] = [node for node in nodes if node.announced(r"node (\d+) of cluster") == str(leader)]
+    [lost] = [node for node in nodes if node.id == leader]
     lost.kill()
     nodes.remove(lost)
 
@@ -105,11 +92,9 @@ def test_only_jobs_with_an_expiry_are_deleted_and_only_after_their_end():
 
 
 def test_an_expired_job_waits_for_its_webhook():
-    flags = ["--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0", "--insecure", *api_flags()]
-    node = Server("node", *flags, "--expire-after", "1s", environment={"DOLOMEDES_WEBHOOK_SECRET": "key"})
+    node = one_node("--expire-after", "1s", environment={"DOLOMEDES_WEBHOOK_SECRET": "key"})
     site, receiver, gate = Site({"/": html("Home")}), Site({}), Gate(Response("Thanks"))
     receiver.routes["/hook"] = gate
-    receiver.RequestHandlerClass = type("Posts", (receiver.RequestHandlerClass,), {"do_POST": lambda self: self.do_GET()})
     node.call("PUT", "/v1/jobs/named", {"seeds": site.urls("/")}).ok()
     held = node.call("POST", "/v2/crawl", {"url": site.url(), "webhook": receiver.url("/hook")}).ok()["id"]
     gate.wait()
@@ -137,14 +122,14 @@ def test_a_round_that_robots_txt_blocks_is_reported_until_one_gets_pages(shards)
     if shards:
         node = one_node()
         submit(node, "a", site.urls("/"), "--shards", shards, "--wait")
-        refresh = ["job", "refresh", "a", "--wait", "--insecure", "--to", node.announced(r"advertised at (\S+)\n")]
+        refresh = ["job", "refresh", "a", "--wait", *node.target()]
     else:
         crawl = ["crawl", site.url(), "--allow-net", "127.0.0.1/32", "--delay", "0"]
         refresh = [*crawl, "--data-dir", directory / "data", "--out", directory / "out", "--refresh"]
-        dolomedes(*refresh[:-1])
+        output_of(*refresh[:-1])
     for rules, code, kinds in [("User-agent: *\nDisallow: /", 1, ["nothing_reached"]), ("", 0, [])]:
         site.routes["/robots.txt"] = Response(rules)
-        result = subprocess.run([settings.binary, *refresh, "--json"], capture_output=True, text=True, timeout=TIMEOUT)
+        result = subprocess.run([binary(), *refresh, "--json"], capture_output=True, text=True, timeout=TIMEOUT)
         summary = json.loads(result.stdout)
         found = (result.returncode, summary["complete"], [it["kind"] for it in summary["shortfalls"]])
         assert found == (code, not kinds, kinds), result.stderr

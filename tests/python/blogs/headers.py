@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from render.harness import Response, Server, crawl, dolomedes, json_lines, rule_file, temporary_directory
+from kit import Response, Server, dolomedes, temporary_directory
+from render.harness import crawl, json_lines, rule_file
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, page_number
 
 LINK = {"link": "next"}

@@ -5,7 +5,8 @@ import json
 
 import pytest
 
-from render.harness import Response, Server, crawl, dolomedes, html, json_lines, json_response, rule_file
+from kit import Response, Server, dolomedes, html, json_response
+from render.harness import crawl, json_lines, rule_file
 from tables.harness import Spider
 
 HEADING = {"name": "post", "fields": {"name": {"css": "h1"}}}

@@ -7,7 +7,8 @@ from email.utils import parsedate_to_datetime
 import pytest
 
 from api.harness import three_nodes
-from render.harness import LOCAL, QUICK, Crawl, Output, Response, Server, dolomedes, html, wait_for
+from kit import Response, Server, dolomedes, html, wait_for
+from render.harness import LOCAL, QUICK, Crawl, Output
 
 APRIL = "Mon, 01 Apr 2024 10:00:00 GMT"
 MAY = "Mon, 06 May 2024 10:00:00 GMT"

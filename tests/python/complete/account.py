@@ -4,8 +4,9 @@ import json
 import socket
 from dataclasses import replace
 
-from api.harness import contains, links, three_nodes, wait_for
-from render.harness import LOCAL, QUICK, Crawl, Gate, Response, Server, dolomedes, html, rule_file, write_file
+from api.harness import three_nodes
+from kit import Gate, Response, Server, contains, dolomedes, html, links, wait_for, write_file
+from render.harness import LOCAL, QUICK, Crawl, rule_file
 
 FORBIDDEN = Response(status=403)
 
@@ -29,7 +30,7 @@ def test_shortfalls_survive_a_crash_and_their_remedies_clear_them():
     job, small = Crawl(site.url()), ["--max-body", "2000"]
     child = job.start(*small)
     child.wait_for("three records", lambda: gate.arrivals and (job.out / "pages.jsonl").read_text().count("\n") >= 3)
-    child.close()
+    child.kill()
     gate.opened.set()
     text = job.start(*small).finish().stdout
     contains(text, "incomplete: 3 shortfalls", site.url("/large.pdf"), "raise --max-body; then run again with --refresh")

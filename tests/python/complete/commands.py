@@ -3,7 +3,8 @@
 import pytest
 
 from api.harness import serve
-from render.harness import LOCAL, Server, crawl, dolomedes, html, json_lines, redirect, rule_file
+from kit import Server, dolomedes, html, redirect
+from render.harness import LOCAL, crawl, json_lines, rule_file
 
 REAL, STUB = "<h1>real</h1>", "<h1>stub</h1>"
 

@@ -4,7 +4,8 @@ import io
 import re
 import zipfile
 
-from render.harness import Response, Server, crawl
+from kit import Response, Server
+from render.harness import crawl
 
 SENTENCE = "The pump moves water from the lower tank to the upper one, and stops when the float reaches the mark."
 SCHEMAS = "http://schemas.openxmlformats.org"

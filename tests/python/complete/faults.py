@@ -12,8 +12,8 @@ from dataclasses import replace
 
 import pytest
 
-from api.harness import links
-from render.harness import Crawl, Response, Server, html, redirect, rule_file
+from kit import Response, Server, html, links, redirect
+from render.harness import Crawl, rule_file
 
 MAX_BODY = 12 << 20
 GZIP = {"Content-Encoding": "gzip"}

@@ -12,8 +12,9 @@ import pyarrow.fs
 from moto.server import ThreadedMotoServer
 from warcio.archiveiterator import ArchiveIterator
 
-from render.harness import LOCAL, Crawl, Handler, Server, cleanup, html
-from results.harness import Cluster
+from kit import Handler, Server, cleanup, html
+from render.harness import LOCAL, Crawl
+from results.harness import ShopCluster
 from results.incidents import use_store
 
 MIB = 1 << 20
@@ -138,7 +139,7 @@ def test_a_crash_leaves_nothing_behind_and_a_refresh_is_conditional():
     crawl = Crawl(site.url("/file"), "--warc", "--max-body", "1GiB")
     crawler = crawl.start()
     crawler.wait_for("a part of the file", lambda: attachments(crawl))
-    crawler.close()
+    crawler.kill()
     crawl.run().run("--refresh")
     assert [record["status"] for record in crawl.records()] == [200, 304]
     assert archived(path.open("rb") for path in crawl.out.glob("warc/*.warc.gz")) == [site.sha1]
@@ -162,7 +163,7 @@ def test_s3_gets_the_file_and_the_archive_in_parts(monkeypatch):
 
 
 def test_a_job_keeps_the_file_when_its_node_is_lost():
-    site, cluster = FileSite(20), Cluster(3)
+    site, cluster = FileSite(20), ShopCluster(3)
     flags = ["--warc", "--max-body", "1GiB", "--rules-text", RULES, "--delay", "0", "--wait"]
     cluster("job", "submit", "--name", "shop", "--seed", site.url(), *LOCAL, *flags)
     cluster.lose(cluster.fullest())

@@ -1,7 +1,8 @@
 """Links between the sites of a long seed file."""
 
-from render.harness import LOCAL, Crawl, Gate, Response, Server, html, write_file
-from results.harness import Cluster
+from kit import Gate, Response, Server, html, write_file
+from render.harness import LOCAL, Crawl
+from results.harness import ShopCluster
 
 
 def sites():
@@ -25,7 +26,7 @@ def test_a_crawl_follows_them():
 
 def test_a_job_follows_them_once_they_have_arrived():
     site, seeds, gate = sites()
-    cluster = Cluster(1)
+    cluster = ShopCluster(1)
     cluster("job", "submit", "--name", "shop", "--seeds", seeds, *LOCAL, "--delay", "0")
     # A node reads the sites when it starts a job, and later only now and then.
     cluster.nodes[0].kill()

@@ -8,7 +8,8 @@ from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
-from render.harness import LOCAL, Crawl, Response, Server, crawl, dolomedes, html, write_file
+from kit import Response, Server, dolomedes, html, write_file
+from render.harness import LOCAL, Crawl, crawl
 
 ROWS = {"name": "row", "each": {"json": "$[*]"}, "fields": {"id": {"json": "$.id", "type": "number"}}}
 TITLE = {"name": "page", "fields": {"title": {"css": "title"}}}

@@ -1,13 +1,10 @@
 """An APIService for external metrics. It stands in for Prometheus and its adapter, and serves `max(NAME)` over the nodes."""
 
-import socket
 import ssl
 import time
-from typing import Any
 
-from endurance.cluster import Node
 from endurance.control_plane import ControlPlane
-from render.harness import NOT_FOUND, Request, Response, Server, json_response, wait_for
+from kit import NOT_FOUND, Node, Request, Response, Server, json_response, wait_for
 
 GROUP, VERSION = "external.metrics.k8s.io", "v1beta1"
 API = f"{GROUP}/{VERSION}"
@@ -21,10 +18,6 @@ class Adapter(Server):
         resource = {"name": "*", "namespaced": True, "kind": "ExternalMetricValueList", "verbs": ["get"]}
         discovery = {"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": API, "resources": [resource]}
         super().__init__({f"/apis/{API}": json_response(discovery)}, default=self.answer)
-
-    def get_request(self) -> tuple[socket.socket, Any]:
-        connection, address = super().get_request()
-        return self.tls.wrap_socket(connection, server_side=True), address
 
     def answer(self, request: Request) -> Response:
         parent, _, name = request.path.rpartition("/")

@@ -9,7 +9,7 @@ import time
 from collections import defaultdict, deque
 from itertools import pairwise
 
-from render.harness import NOT_FOUND, Handler, Request, Route, Server
+from kit import NOT_FOUND, Handler, Request, Route, Server
 
 SO_TIMESTAMPNS = 35  # From Linux's <asm-generic/socket.h>.
 TIMESPEC = struct.Struct("ll")
@@ -37,8 +37,6 @@ class TimedHandler(Handler):
 
 
 class TimedServer(Server):
-    request_queue_size = 1024
-
     def __init__(self, name: str, delay: float, answer: Route):
         super().__init__({"/robots.txt": NOT_FOUND}, default=answer)
         self.name, self.delay = name, delay

@@ -7,13 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from api.harness import each_once, equal, wait_for
 from endurance.adapter import Adapter
 from endurance.chains import Chains
-from endurance.cluster import Cluster
 from endurance.control_plane import ControlPlane
 from endurance.kubelet import Kubelet
-from render.harness import Child, cleanup, json_lines
+from kit import HTTP, Child, Cluster, cleanup, each_once, equal, wait_for
+from render.harness import json_lines
 from tables.harness import Postgres
 
 MANIFESTS = Path(__file__).parents[3] / "deploy/kubernetes"
@@ -35,7 +34,9 @@ def enter_network_namespace() -> None:
 @pytest.mark.timeout(1200)
 def test_workers_follow_the_backlog(tmp_path: Path) -> None:
     enter_network_namespace()
-    kubernetes, database, cluster = ControlPlane(), Postgres(), Cluster(3, tmp_path, "--browser=none")
+    print(f"\nThe logs will be in {tmp_path}")
+    kubernetes, database = ControlPlane(), Postgres()
+    cluster = Cluster(3, HTTP, "--browser=none", logs=tmp_path, timeout=300)
     Adapter(kubernetes, cluster.nodes).register()
     # The StatefulSet is only validated, since its controller does not run.
     kubernetes.kubectl("apply", "--filename", MANIFESTS)
@@ -55,18 +56,18 @@ def test_workers_follow_the_backlog(tmp_path: Path) -> None:
     run_until("two workers", lambda: len(workers) == 2)
     web = Chains(hosts=100, chains=HIGH_BACKLOG, delay=2)
     # With batches this long, a worker has undelivered records when it is told to stop.
-    cluster.run("job", "submit", "--name", "broad", *web.job_flags(), "--sink", f"{database.url}?interval=30s")
+    cluster("job", "submit", "--name", "broad", *web.job_flags(), "--sink", f"{database.url}?interval=30s")
     run_until("six workers", lambda: len(workers) == 6)
     run_until("pages from each worker", lambda: all(sum(it.metric("crawler_pages_total")) >= 20 for it in workers))
     web.growing = LOW_BACKLOG
     run_until("two workers again", lambda: len(workers) == 2)
     assert cluster.json("job", "show", "broad")["state"] == "running"
     web.growing = 0
-    cluster.run("job", "wait", "broad", "--strict")
+    cluster("job", "wait", "broad", "--strict")
 
     kubelet.reconcile()
     assert kubelet.history == [1, 2, 3, 4, 5, 6, 5, 4, 3, 2]
-    members = json_lines(cluster.run("cluster", "members", "--json"))
+    members = json_lines(cluster("cluster", "members", "--json").stdout)
     each_once([member["id"] for member in members], [node.id for node in [*cluster.nodes, *workers]])
     web.check_table(database, "pages")
     web.site.check_delays()

@@ -1,9 +1,8 @@
 """A user of one node's HTTP API. Every call must succeed, also while another node is down."""
 
-from api.harness import contains, each_once, equal, links, wait_for
 from endurance.arrivals import TimedServer
-from endurance.cluster import Node
-from render.harness import Json, Request, Response, html
+from kit import Node, Request, Response, contains, each_once, equal, html, links, wait_for
+from render.harness import Json
 
 DELAY = 1
 PATHS = ["/", "/a", "/b"]

@@ -3,9 +3,9 @@
 It consists of chains, in which each page links to one more on the next host. So a crawl has one URL queued for each chain.
 """
 
-from api.harness import each_once, links
 from endurance.arrivals import TimedServer
-from render.harness import LOCAL, Request, Response, html, write_file
+from kit import Request, Response, each_once, html, links, write_file
+from render.harness import LOCAL
 from tables.harness import Postgres
 
 

@@ -2,20 +2,15 @@
 
 import json
 import secrets
-import socket
 import ssl
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from http.client import HTTPSConnection
 from pathlib import Path
 
-from render.harness import TIMEOUT, Child, Json, temporary_directory, write_file
+from kit import TIMEOUT, Child, free_port, temporary_directory, write_file
+from render.harness import Json
 
 PROGRAMS = Path.home() / ".cache/dolomedes-kubernetes/bin"
-
-
-def free_ports(count: int) -> list[int]:
-    with ExitStack() as sockets:
-        return [sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
 class ControlPlane:
@@ -26,9 +21,9 @@ class ControlPlane:
         Child("openssl", *request.split(), "-keyout", self.key, "-out", self.certificate).finish()
         self.tls = ssl.create_default_context(cafile=self.certificate)
         self.token = secrets.token_hex()
-        self.port, *etcd_ports = free_ports(3)
+        self.port = free_port()
         self.config = self.write_config()
-        self.start_api_server(self.start_etcd(*etcd_ports))
+        self.start_api_server(self.start_etcd(free_port(), free_port()))
         self.controllers = Child(
             PROGRAMS / "kube-controller-manager",
             f"--kubeconfig={self.config}",

@@ -3,9 +3,9 @@
 import time
 from pathlib import Path
 
-from endurance.cluster import Node
 from endurance.control_plane import ControlPlane
-from render.harness import Json, wait_for
+from kit import HTTP, Node, wait_for
+from render.harness import Json
 
 PODS = "/api/v1/namespaces/default/pods"
 CLEAN_STOP = 143  # The exit code after SIGTERM.
@@ -35,8 +35,9 @@ class Kubelet:
         # A Pod without a node would be deleted without its grace period.
         self.kubernetes.call("POST", f"{PODS}/{name}/binding", {"metadata": {"name": name}, "target": {"name": "test"}})
         [container] = spec["containers"]
-        arguments = [argument for argument in container["args"] if not argument.startswith(REPLACED_FLAGS)]
-        worker = self.workers[name] = Node(self.logs, *arguments, f"--join={self.voters}", "--browser=none")
+        command, *flags = [argument for argument in container["args"] if not argument.startswith(REPLACED_FLAGS)]
+        flags += [HTTP, f"--join={self.voters}", "--browser=none"]
+        worker = self.workers[name] = Node(*flags, command=command, logs=self.logs)
         for probe in ("livenessProbe", "readinessProbe"):
             wait_for(probe, lambda: worker.call("GET", container[probe]["httpGet"]["path"]).status == 200)
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}

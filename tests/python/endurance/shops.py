@@ -8,10 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import datetime
 
-from api.harness import equal, wait_for
 from endurance.arrivals import TimedServer, host_of
-from endurance.cluster import Cluster
-from render.harness import LOCAL, Request, Response, json_lines, json_response
+from kit import Cluster, Request, Response, equal, json_response, wait_for
+from render.harness import LOCAL, json_lines
 from tables.harness import PAGED, Postgres, page_number, prices
 
 PRODUCTS, PAGE_SIZE = 24, 10
@@ -49,7 +48,7 @@ class Shops:
             flags += ["--schedule", f"{number % self.period_minutes}-59/{self.period_minutes} * * * *"]
             # With this flag, no later round makes up for a change that was lost.
             flags += ["--only-changes"] if number % 3 else []
-            self.cluster.run("job", "submit", "--name", name, "--delay", f"{self.site.delay}s", *flags, *LOCAL)
+            self.cluster("job", "submit", "--name", name, "--delay", f"{self.site.delay}s", *flags, *LOCAL)
 
     def finish(self) -> None:
         """Ends each schedule once it has started a round after the shop's last change."""
@@ -61,7 +60,7 @@ class Shops:
 
         for name in self.prices:
             wait_for(f"a round of {name}", lambda: has_last_round(name), timeout=120 * self.period_minutes + 90)
-            self.cluster.run("job", "update", name, "--unset", "schedule")
+            self.cluster("job", "update", name, "--unset", "schedule")
 
     def check_tables(self) -> None:
         with ThreadPoolExecutor(4) as pool:
@@ -73,7 +72,7 @@ class Shops:
         equal((name, job["shortfalls"], job["missing_copies"]), (name, [], []))
         rows = self.database.rows(f"SELECT id, price FROM items_product WHERE _job = '{name}' ORDER BY id")
         equal((name, [(row["id"], row["price"]) for row in rows]), (name, sorted(products.items())))
-        equal((name, prices(json_lines(self.cluster.run("job", "items", name)))), (name, products))
+        equal((name, prices(json_lines(self.cluster("job", "items", name).stdout))), (name, products))
 
     def check_rounds(self, minutes: int) -> None:
         """Each job ran at its submission and then on schedule. Its first round may have made it skip one."""

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from api.harness import api_flags, each_once
+from api.harness import api_flags
 from endurance.callers import DELAY, Caller
 from endurance.chains import Chains
-from endurance.cluster import Cluster, Node
 from endurance.shops import Shops
 from endurance.timeline import Timeline
 from endurance.usage import CACHE_MIB, Usage
-from render.harness import Output, descendants
+from kit import HTTP, Cluster, Node, cpu_seconds, descendants, each_once
+from render.harness import Output
 from tables.harness import Postgres
 
 MINUTES = int(os.environ.get("DOLOMEDES_SOAK_MINUTES", 60))
@@ -28,16 +28,14 @@ KILL_SECONDS = 118
 OUTAGE_SECONDS = [20, 0]
 
 
-def cpu_seconds() -> float:
+def total_cpu_seconds() -> float:
     """Of this process and its descendants, also those that have ended."""
-    ticks = sum(int(field) for process in descendants(os.getpid()) for field in process.status()[11:15])
-    return sum(os.times()[:4]) + ticks / os.sysconf("SC_CLK_TCK")
+    return sum(os.times()[:4]) + sum(cpu_seconds(it.pid, with_reaped_children=True) for it in descendants())
 
 
 def crash(node: Node, outage: float, timeline: Timeline) -> None:
     assert node.is_running(), f"node {node.id} has exited by itself"
     node.kill()
-    node.save_log()
     timeline.say(f"killed node {node.id}")
     timeline.aborted.wait(outage)
     node.start()
@@ -49,7 +47,7 @@ def check_broad_crawl(cluster: Cluster, web: Chains, database: Postgres) -> None
     assert (job["shortfalls"], job["missing_copies"]) == ([], [])
     web.check_table(database, "broad_pages")
     export = Output()
-    cluster.run("job", "export", "broad", "--out", export.out)
+    cluster("job", "export", "broad", "--out", export.out)
     each_once(export.urls(), web.urls())
 
 
@@ -58,21 +56,22 @@ def test_tables_delays_and_resources_hold(tmp_path: Path) -> None:
     assert MINUTES >= 2, "DOLOMEDES_SOAK_MINUTES must be at least 2"
     # Each node has a connection for each job that it runs.
     database = Postgres("--fsync=off", "--max_connections=700")
-    cluster = Cluster(5, tmp_path, *api_flags(f"{DELAY}s"), f"--cache-size={CACHE_MIB}MiB")
-    cluster.run("cluster", "placement", "spread", "--wait")
+    print(f"\nThe logs will be in {tmp_path}")
+    cluster = Cluster(5, HTTP, *api_flags(f"{DELAY}s"), f"--cache-size={CACHE_MIB}MiB", logs=tmp_path, timeout=300)
+    cluster("cluster", "placement", "spread", "--wait")
     shops, web = Shops(cluster, database, JOBS, PERIOD_MINUTES), Chains(hosts=100, chains=300, delay=10)
     sink = f"{database.url}?prefix=broad_"
-    cluster.run("job", "submit", "--name", "broad", "--shards", 4, "--copies", 2, "--sink", sink, *web.job_flags())
+    cluster("job", "submit", "--name", "broad", "--shards", 4, "--copies", 2, "--sink", sink, *web.job_flags())
     shops.submit()
 
     # A restart would hide a leak, so one voter of group 0 and one other node are never killed.
     survivors = cluster.nodes[2:4]
     victims, outages = cycle(node for node in cluster.nodes if node not in survivors), cycle(OUTAGE_SECONDS)
     callers, usages = [Caller(node) for node in survivors], [Usage(node) for node in survivors]
-    timeline, cpu_at_start = Timeline(60 * MINUTES), cpu_seconds()
+    timeline, cpu_at_start = Timeline(60 * MINUTES), total_cpu_seconds()
 
     def report() -> None:
-        cores = (cpu_seconds() - cpu_at_start) / timeline.elapsed()
+        cores = (total_cpu_seconds() - cpu_at_start) / timeline.elapsed()
         load = f"{shops.site.count()} requests to shops, {web.site.count()} broad, {cores:.2f} cores on average"
         timeline.say("\n    ".join([f"{load}, {len(timeline.failures)} failures", *map(str, usages)]))
 
@@ -96,7 +95,7 @@ def test_tables_delays_and_resources_hold(tmp_path: Path) -> None:
         lambda: shops.check_rounds(MINUTES),
         lambda: check_broad_crawl(cluster, web, database),
         *(it.check_delays for it in [shops.site, web.site, *callers]),
-        lambda: cluster.run("cluster", "health", "--strict"),
+        lambda: cluster("cluster", "health", "--strict"),
     ]:
         timeline.attempt(check)
     assert not timeline.failures, "\n".join(timeline.failures)

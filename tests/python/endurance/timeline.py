@@ -5,7 +5,7 @@ import time
 import traceback
 from collections.abc import Callable
 
-from render.harness import cleanup
+from kit import cleanup
 
 
 class Timeline:

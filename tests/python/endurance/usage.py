@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 from statistics import quantiles
 
-from endurance.cluster import Node
+from kit import Node
 
 # From the second quarter of the run to the last, a resting level may grow by this share plus its allowance.
 GROWTH = 0.1

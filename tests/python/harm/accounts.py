@@ -2,9 +2,10 @@
 
 import pytest
 
-from api.harness import contains, dolomedes, links, three_nodes
+from api.harness import three_nodes
 from harm.members import Members, login, numbered
-from render.harness import LOCAL, QUICK, Crawl, Response, Server, crawl, html
+from kit import Response, Server, contains, html, links, output_of
+from render.harness import LOCAL, QUICK, Crawl, crawl
 
 UNAUTHORIZED = Response(status=401, headers={"WWW-Authenticate": "Basic realm=staff"})
 
@@ -34,9 +35,9 @@ def test_the_nodes_of_a_cluster_share_the_budget():
     seeds = [part for seed in hosts(site, 24) for part in ("--seed", seed)]
     public = Server(default=html("Public"), address="127.0.0.2")
     more = ["--seed", public.url(), "--allow-net", "127.0.0.2/32", "--shards", "2"]
-    dolomedes("job", "submit", "--name", "a", *seeds, *more, *LOCAL, *QUICK, *login("wrong"), *target, "--wait")
+    output_of("job", "submit", "--name", "a", *seeds, *more, *LOCAL, *QUICK, *login("wrong"), *target, "--wait")
     assert site.logins == 3
-    contains(dolomedes("job", "logs", "a", *target), "cannot log in")
+    contains(output_of("job", "logs", "a", *target), "cannot log in")
 
 
 def test_forbidden_and_missing_pages_cost_no_login_each():

@@ -2,8 +2,8 @@
 
 import json
 
-from api.harness import contains, links
-from render.harness import ALWAYS, Crawl, Server, app, crawl, dolomedes, html, redirect, rule_file, write_file
+from kit import Server, contains, dolomedes, html, links, redirect, write_file
+from render.harness import ALWAYS, Crawl, app, crawl, rule_file
 
 COOKIE = ["--header", "Cookie: session=1"]
 TRASH = "/post.php?post=7&action=trash&_wpnonce=5c1e09ab42"

@@ -10,9 +10,9 @@ import subprocess
 import pytest
 from warcio.archiveiterator import ArchiveIterator
 
-from api.harness import links
 from harm.members import GREETING, Members, login
-from render.harness import Crawl, Server, dolomedes, html, temporary_directory, write_file
+from kit import Server, dolomedes, html, links, temporary_directory, write_file
+from render.harness import Crawl
 
 KINDS = ["seed", "header", "cookie", "basic-auth", "bearer-token", "headers", "cookies-file", "login", "form", "json"]
 
@@ -27,10 +27,6 @@ class EncryptedMembers(Members):
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.tls.load_cert_chain(self.certificate, folder / "key.pem")
         super().__init__(password=password)
-
-    def get_request(self):
-        connection, address = super().get_request()
-        return self.tls.wrap_socket(connection, server_side=True), address
 
 
 def arguments(kind, marker, url):

@@ -5,8 +5,9 @@ import shutil
 
 import pytest
 
-from api.harness import contains, links, serve
-from render.harness import LOCAL, QUICK, Crawl, Server, dolomedes, html, rule_file, temporary_directory
+from api.harness import serve
+from kit import Server, contains, dolomedes, html, links, temporary_directory
+from render.harness import LOCAL, QUICK, Crawl, rule_file
 
 SINKS = ["--warc", "--sink", "parquet", "--sink", "csv"]
 RESERVED = "db/shop.sqlite db/000001.log snapshots/g1-1/a spool/1.spool sinks/owner tls/ca-key.pem LOCK NODE FLOOR.tmp operator.token"

@@ -3,8 +3,7 @@
 import json
 from urllib.parse import parse_qs
 
-from api.harness import links
-from render.harness import NOT_FOUND, Response, Server, html, redirect
+from kit import NOT_FOUND, Response, Server, html, links, redirect
 
 FORM = "<form method=post><input name=user><input name=password type=password></form>"
 GREETING = "<p id=greeting>Hello</p>"

@@ -2,22 +2,9 @@
 
 import json
 
-from .harness import (
-    ALWAYS,
-    CORS,
-    TWO_BROWSERS,
-    Crawl,
-    Response,
-    Server,
-    app,
-    crawl,
-    dolomedes,
-    equal,
-    html,
-    json_response,
-    redirect,
-    rule_file,
-)
+from kit import CORS, Response, Server, dolomedes, equal, html, json_response, redirect
+
+from .harness import ALWAYS, TWO_BROWSERS, Crawl, app, crawl, rule_file
 
 ROWS = {"name": "row", "each": {"css": ".row"}, "fields": {"name": {"css": ":scope"}}}
 MORE = """let rows = 0;

@@ -2,37 +2,16 @@
 
 import json
 import os
-import re
 import shutil
 import struct
 from collections.abc import Callable
 
+from kit import CORS, Child, Node, Request, Response, Server, binary, dolomedes, equal, html, json_response, temporary_directory
+
 from .harness import (
-    ALWAYS,
-    CORS,
-    LOCAL,
-    QUICK,
-    SHORT_DEADLINE,
-    TWO_BROWSERS,
-    Child,
-    Crawl,
-    Json,
-    Output,
-    Request,
-    Response,
-    Server,
-    app,
-    binary,
-    crawl,
-    dolomedes,
-    equal,
-    html,
-    javascript,
-    json_lines,
-    json_response,
+    ALWAYS, LOCAL, QUICK, SHORT_DEADLINE, TWO_BROWSERS, Crawl, Json, Output, app, crawl, javascript, json_lines,
     rule_file,
-    temporary_directory,
-)
+)  # fmt: skip
 from warcio.archiveiterator import ArchiveIterator
 
 TEXT = ["--content", "text"]
@@ -516,16 +495,10 @@ def test_a_crawl_says_why_it_uses_another_browser() -> None:
     equal("the browser has no sandbox" in stderr, os.geteuid() == 0)
 
 
-def start_node(*options: str) -> tuple[Child, str]:
-    node = dolomedes("node", "--data-dir", temporary_directory(), "--listen", "127.0.0.1:0", "--insecure", *options)
-    match = node.wait_for("the node's address", lambda: re.search(r"advertised at (\S+)\n", node.stdout + node.stderr))
-    return node, match[1]
-
-
 def test_cluster() -> None:
-    without_browser, address = start_node("--browser", "none")
-    others = [start_node("--join", address, "--browsers", "1")[0] for _ in range(2)]
-    to = ["--to", address, "--insecure"]
+    without_browser = Node("--browser", "none")
+    others = [Node("--join", without_browser.address, "--browsers", "1") for _ in range(2)]
+    to = without_browser.target()
     site = Server({"/": app("show(`Home of ${location.hostname}.`)")})
     hosts = [f"host{n}.test" for n in range(9)]
     seeds = [site.url("/", host) for host in hosts]

@@ -4,7 +4,9 @@ import json
 import random
 from urllib.parse import parse_qsl
 
-from .harness import ALWAYS, Server, crawl, html, rule_file
+from kit import Server, html
+
+from .harness import ALWAYS, crawl, rule_file
 
 FORMS = 150
 TYPES = "text hidden checkbox radio submit image reset button password email url number range color date unknown".split()

@@ -11,25 +11,9 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from .harness import (
-    ALWAYS,
-    CORS,
-    REFUSED_ADDRESS,
-    TWO_BROWSERS,
-    Child,
-    Record,
-    Response,
-    Route,
-    Server,
-    app,
-    cleanup,
-    crawl,
-    equal,
-    javascript,
-    redirect,
-    temporary_directory,
-    write_file,
-)
+from kit import CORS, Child, Response, Route, Server, cleanup, equal, redirect, temporary_directory, write_file
+
+from .harness import ALWAYS, REFUSED_ADDRESS, TWO_BROWSERS, Record, app, crawl, javascript
 
 ALLOW_LISTENER = ["--allow-net", f"{REFUSED_ADDRESS}/32"]
 # The two builds obey different flags, so the channels that flags close are tested in each one that is installed.
@@ -214,7 +198,7 @@ def closed_channels(browser: str) -> ClosedChannels:
         control = plain_chromium(browser, site.url(path))
         with suppress(AssertionError):  # The case of a missing channel reports it.
             control.wait_for("every channel", lambda expected=expected: reached() >= expected)
-        control.close()
+        control.kill()
     return ClosedChannels(result.record(site.url()), by_crawler, reached())
 
 

@@ -2,7 +2,9 @@
 
 from itertools import count
 
-from .harness import ALWAYS, Response, Server, app, crawl, html, javascript, redirect, rule_file
+from kit import Response, Server, html, redirect
+
+from .harness import ALWAYS, app, crawl, javascript, rule_file
 
 PROSE = "<p>This text was written on the server, and is long enough to be read.</p>" * 12
 

@@ -3,26 +3,9 @@
 import signal
 from collections.abc import Callable
 
-from .harness import (
-    ALWAYS,
-    CORS,
-    REFUSED_ADDRESS,
-    SHORT_DEADLINE,
-    TWO_BROWSERS,
-    Child,
-    Crawl,
-    Gate,
-    Process,
-    Response,
-    Server,
-    app,
-    crawl,
-    equal,
-    html,
-    javascript,
-    redirect,
-    rule_file,
-)
+from kit import CORS, Child, Gate, Process, Response, Server, equal, html, redirect
+
+from .harness import ALWAYS, REFUSED_ADDRESS, SHORT_DEADLINE, TWO_BROWSERS, Crawl, app, crawl, javascript, rule_file
 
 ONE_BROWSER = ["--browsers", "1"]
 NEXT_LINK = '<a href="/next">Next</a>'

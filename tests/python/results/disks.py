@@ -8,12 +8,13 @@ import shutil
 import pyarrow.parquet
 import pytest
 
-from render.harness import Output, dolomedes, wait_for
-from results.harness import RULES, Cluster, Shop, content, flip
+from kit import dolomedes, wait_for
+from render.harness import Output
+from results.harness import RULES, ShopCluster, Shop, content, flip
 
 
 def test_three_disks_are_lost_while_bits_flip_on_a_fourth():
-    cluster, shop = Cluster(5), Shop(hosts=20)
+    cluster, shop = ShopCluster(5), Shop(hosts=20)
     job = cluster.submit(
         shop, "--shards", 4, "--warc", "--rules-text", RULES, "--sink", "csv", "--sink", "parquet", "--wait", delay=100
     )
@@ -32,13 +33,13 @@ def test_three_disks_are_lost_while_bits_flip_on_a_fourth():
         cluster("cluster", "placement", "--wait")
         cluster("job", "copies", "shop")
     assert content(cluster.export()) == content(before)
-    assert "repaired results" in rotten.child.stderr
+    assert "repaired results" in rotten.stderr
     assert shop.log == []
 
 
 @pytest.mark.parametrize(("is_running", "copies"), [(True, 1), (True, 2), (False, 1), (False, 2)])
 def test_a_repeated_removal_announces_no_loss(is_running, copies):
-    cluster, shop = Cluster(4), Shop()
+    cluster, shop = ShopCluster(4), Shop()
     cluster.submit(shop, "--copies", copies, "--wait")
     victim = cluster.fullest()
     first = cluster.json("cluster", "remove", victim.id) if is_running else cluster.lose(victim)
@@ -52,7 +53,7 @@ def test_a_repeated_removal_announces_no_loss(is_running, copies):
 
 
 def test_only_the_tail_of_a_running_job_is_fetched_again():
-    cluster, shop = Cluster(3), Shop(hosts=9, pages=60)
+    cluster, shop = ShopCluster(3), Shop(hosts=9, pages=60)
     cluster.submit(shop, "--sink", "csv", "--sink", "parquet?interval=2s", "--warc", delay=200)
     victim = wait_for("records", lambda: cluster.fullest().files() and cluster.fullest())
 
@@ -72,7 +73,7 @@ def test_only_the_tail_of_a_running_job_is_fetched_again():
 
 
 def test_an_update_copies_a_finished_job_which_is_then_read_while_its_node_is_down():
-    cluster, shop = Cluster(3), Shop()
+    cluster, shop = ShopCluster(3), Shop()
     cluster.submit(shop, "--copies", 1, "--rules-text", RULES, "--sink", "csv", "--wait")
     before, items = content(cluster.export()), cluster("job", "items", "shop").stdout
     cluster("job", "update", "shop", "--copies", 2)
@@ -89,7 +90,7 @@ def test_an_update_copies_a_finished_job_which_is_then_read_while_its_node_is_do
 
 
 def test_damage_without_a_copy_fails_the_export():
-    cluster, shop = Cluster(1), Shop()
+    cluster, shop = ShopCluster(1), Shop()
     cluster.submit(shop, "--rules-text", RULES, "--wait")
     records, node = cluster.export().records(), cluster.nodes[0]
     flip(node.files("*/out/items.jsonl")[0])
@@ -109,7 +110,7 @@ def truncate(path):
 
 @pytest.mark.parametrize("lose", [os.unlink, truncate])
 def test_lost_checksums_come_from_a_copy_and_not_from_damaged_files(lose):
-    cluster, shop = Cluster(3), Shop()
+    cluster, shop = ShopCluster(3), Shop()
     cluster.submit(shop, "--wait")
     before, node = content(cluster.export()), cluster.fullest()
     node.kill()
@@ -125,7 +126,7 @@ def test_lost_checksums_come_from_a_copy_and_not_from_damaged_files(lose):
 
 
 def test_lost_checksums_without_a_copy_fail_until_the_operator_accepts_the_files():
-    cluster = Cluster(1)
+    cluster = ShopCluster(1)
     cluster.submit(Shop(), "--wait")
     before, node = content(cluster.export()), cluster.nodes[0]
     node.kill()
@@ -141,7 +142,7 @@ def test_lost_checksums_without_a_copy_fail_until_the_operator_accepts_the_files
 
 
 def test_a_node_that_has_lost_its_job_files_gets_them_back():
-    cluster, shop = Cluster(3), Shop()
+    cluster, shop = ShopCluster(3), Shop()
     cluster.submit(shop, "--wait")
     before, node = content(cluster.export()), cluster.fullest()
     node.kill()
@@ -154,7 +155,7 @@ def test_a_node_that_has_lost_its_job_files_gets_them_back():
 
 
 def test_pages_that_are_fetched_again_do_not_replace_their_originals():
-    cluster, shop = Cluster(3), Shop(hosts=1)
+    cluster, shop = ShopCluster(3), Shop(hosts=1)
     cluster.submit(shop, "--copies", 1, "--wait")
     export = cluster.export()
     shop.routes.clear()
@@ -168,7 +169,7 @@ def test_pages_that_are_fetched_again_do_not_replace_their_originals():
 
 @pytest.mark.parametrize("flags", [[], ["--every", "24h"]])
 def test_a_lost_round_is_announced_and_fails_the_export(flags):
-    cluster, shop = Cluster(3), Shop(hosts=1)
+    cluster, shop = ShopCluster(3), Shop(hosts=1)
 
     def has_settled(pages):
         job = cluster.json("job", "show", "shop")
@@ -187,7 +188,7 @@ def test_a_lost_round_is_announced_and_fails_the_export(flags):
 
 
 def test_a_job_says_that_its_copies_are_missing():
-    cluster = Cluster(2)
+    cluster = ShopCluster(2)
     for node in cluster.nodes:
         (node.data / "jobs").mkdir(exist_ok=True)
         (node.data / "jobs/copies").write_text("in the way")
@@ -198,7 +199,7 @@ def test_a_job_says_that_its_copies_are_missing():
 
 
 def test_results_are_salvaged_without_a_database():
-    cluster, output = Cluster(2), Output()
+    cluster, output = ShopCluster(2), Output()
     cluster.submit(Shop(), "--warc", "--wait")
     before, damaged = content(cluster.export()), cluster.fullest()
     for node in cluster.nodes:
@@ -212,7 +213,7 @@ def test_results_are_salvaged_without_a_database():
 
 
 def test_a_removal_waits_for_a_node_that_may_have_the_copy():
-    cluster, shop = Cluster(5, "--voters", 5), Shop(hosts=1)
+    cluster, shop = ShopCluster(5, bootstrap=["--voters", 5]), Shop(hosts=1)
     cluster.submit(shop, "--wait")
     before, nodes = content(cluster.export()), {node.id: node for node in cluster.nodes}
     writer, other = map(nodes.get, cluster.json("job", "copies", "shop")["parts"][0]["nodes"])

@@ -2,71 +2,17 @@
 
 import hashlib
 import json
-import os
-import re
 import shutil
-import signal
 
-from render.harness import LOCAL, Output, Response, Server, dolomedes, html, temporary_directory, wait_for
+from kit import Cluster, Response, Server, html, wait_for
+from render.harness import LOCAL, Output
 
 FIELDS = {"sku": {"css": "b"}, "photo": {"css": "img", "attr": "src", "type": "url", "download": True}}
 RULES = json.dumps({"rules": [{"name": "product", "each": {"css": "li"}, "key": ["sku"], "fields": FIELDS}]})
 
 
-class Node:
-    def __init__(self, *flags, data=None):
-        self.data = data or temporary_directory() / "data"
-        self.start("--listen", "127.0.0.1:0", *flags)
-
-    def start(self, *flags):
-        self.child = dolomedes("node", "--insecure", "--data-dir", self.data, *flags)
-        found = self.child.wait_for(
-            "its start", lambda: re.search(r"node (\d+) of cluster .* advertised at (\S+)\n", self.child.stderr)
-        )
-        self.id, self.address = int(found[1]), found[2]
-
-    def kill(self):
-        self.child.close()
-
-    def restart(self, *flags):
-        self.kill()
-        self.start("--listen", "127.0.0.1:0", *flags)
-
-    def files(self, pattern="*/out/pages.jsonl"):
-        return [path for path in (self.data / "jobs").glob(pattern) if path.is_file() and path.stat().st_size]
-
-    def image(self):
-        """A copy of its disk at one instant."""
-        self.child.process.send_signal(signal.SIGSTOP)
-        os.waitpid(self.child.process.pid, os.WUNTRACED)
-        copy = shutil.copytree(self.data, temporary_directory() / "data")
-        self.child.process.send_signal(signal.SIGCONT)
-        return copy
-
-
-class Cluster:
-    def __init__(self, size, *flags, data=None):
-        self.nodes = [Node(*flags, data=data)]
-        for _ in range(size - 1):
-            self.add()
-        self("cluster", "placement", "--wait")
-
-    def up(self):
-        return [node for node in self.nodes if node.child.is_running()]
-
-    def add(self):
-        self.nodes.append(Node("--join", self.up()[0].address))
-
-    def start(self, *command):
-        return dolomedes(*command, "--insecure", "--to", ",".join(node.address for node in self.up()))
-
-    def __call__(self, *command, code=0):
-        return self.start(*command).finish(code)
-
-    def json(self, *command, code=0):
-        done = self(*command, "--json", code=code)
-        assert done.stdout, done.stderr
-        return json.loads(done.stdout)
+class ShopCluster(Cluster):
+    """Its commands concern the job `shop`."""
 
     def submit(self, shop, *flags, delay=0, name="shop"):
         return self.json("job", "submit", "--name", name, "--seed", *shop.seeds, *LOCAL, "--delay", delay, *flags)

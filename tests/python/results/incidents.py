@@ -4,12 +4,13 @@ import json
 
 import pytest
 
-from render.harness import Crawl, Response, Server, dolomedes, temporary_directory, wait_for
-from results.harness import RULES, Cluster, Shop, content
+from kit import Response, Server, dolomedes, temporary_directory, wait_for
+from render.harness import Crawl
+from results.harness import RULES, ShopCluster, Shop, content
 
 
 def back_up_and_restore(store):
-    cluster, shop, data = Cluster(2), Shop(), temporary_directory() / "data"
+    cluster, shop, data = ShopCluster(2), Shop(), temporary_directory() / "data"
     cluster.submit(shop, "--warc", "--shards", 2, "--rules-text", RULES, "--wait")
     save = ["snapshot", "save", "--into", store, "--with-results", "--keep", 1]
     assert cluster.json(*save)["new_result_bytes"] > 0
@@ -19,7 +20,7 @@ def back_up_and_restore(store):
     shop.log.clear()
     restore = dolomedes("snapshot", "restore", "latest", "--from", store, "--data-dir", data, "--insecure", "--json")
     assert json.loads(restore.finish().stdout)["recalled"] == 0
-    restored = Cluster(2, data=data)
+    restored = ShopCluster(2, data=data)
     assert restored.json("job", "wait", "shop")["missing_copies"] == []
     assert content(restored.export()) == content(cluster.export())
     assert shop.log == []
@@ -34,7 +35,7 @@ def test_a_snapshot_with_results_is_incremental_and_nothing_is_fetched_again():
 
 
 def test_a_clone_stops_itself_however_often_it_starts():
-    cluster = Cluster(3)
+    cluster = ShopCluster(3)
     image = cluster.nodes[2].image()
     cluster.submit(Shop(), "--wait")
     for _ in range(3):
@@ -45,7 +46,7 @@ def test_a_clone_stops_itself_however_often_it_starts():
 
 @pytest.mark.parametrize("copies", [1, 2])
 def test_a_spare_with_an_old_disk_is_reported_and_can_be_removed(copies):
-    cluster, shop = Cluster(2, "--voters", 1), Shop(hosts=12, pages=30)
+    cluster, shop = ShopCluster(2, bootstrap=["--voters", 1]), Shop(hosts=12, pages=30)
     spare = cluster.nodes[1]
     cluster.submit(shop, "--copies", copies, delay="1s")
     pages = wait_for("records on the spare", spare.files)[0]
@@ -65,14 +66,14 @@ def test_a_spare_with_an_old_disk_is_reported_and_can_be_removed(copies):
 
 
 def test_a_lost_policy_is_reported():
-    cluster = Cluster(1, "--restrict-jobs")
+    cluster = ShopCluster(1, "--restrict-jobs")
     assert cluster.json("cluster", "health", code=None)["problems"] == []
     cluster.nodes[0].restart()
     assert "without its policy flags" in cluster.problem("policy")
 
 
 def test_one_group_is_rebuilt_from_a_survivor():
-    cluster, shop = Cluster(5), Shop(hosts=2)
+    cluster, shop = ShopCluster(5), Shop(hosts=2)
     cluster("cluster", "placement", "spread", "--wait")
     voters = {it["group"]: {member["node"] for member in it["members"]} for it in cluster.json("cluster", "status")["groups"]}
     group = next(group for group in voters if voters[group] != voters[0])

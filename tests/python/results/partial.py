@@ -6,8 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-from render.harness import dolomedes, wait_for
-from results.harness import Cluster
+from kit import Cluster, dolomedes, wait_for
 
 # What an older release answers to an admin token, and to any other.
 OLD_NODE = [grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.PERMISSION_DENIED]
@@ -131,6 +130,6 @@ def test_a_new_leader_reports_all_groups_and_roles():
         status = cluster.json("cluster", "status")
         assert len(status["groups"]) == len(before["groups"])
         assert [node["role"] for node in status["nodes"]] == ["voter"] * 3
-        leader.start("--listen", "127.0.0.1:0")
+        leader.restart()
         cluster("cluster", "placement", "--wait")
         status = cluster.json("cluster", "status")

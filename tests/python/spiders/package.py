@@ -17,10 +17,9 @@ import pyarrow.parquet
 import pytest
 from dolomedes import DolomedesError, IncompleteError, IncompleteWarning, Request
 
-from api import harness
-from api.harness import Gate, Response, Site, contains, html, links, serve, wait_for
-
-from .ports import family, is_running
+from api.harness import serve
+from kit import Child, Gate, Process, Response, Site, contains, html, links, output_of, redirect, wait_for
+from kit.process_tree import all_processes
 
 ROOT = Path(__file__).parents[3]
 LOCAL = {"delay": 0, "retry_delay": "10ms", "allow_net": ["127.0.0.0/8"], "quiet": True}
@@ -57,18 +56,8 @@ def test_the_examples_of_the_manual_run():
 
 
 def test_values_and_requests_arrive_unchanged():
-    posts = []
-
-    class Echo(harness.Handler):
-        def do_POST(self):
-            posts.append((self.command, self.headers["Content-Type"], self.rfile.read(int(self.headers["Content-Length"]))))
-            self.do_GET()
-
-        do_PUT = do_POST
-
     legacy = Response("<base href=/a/><h1>Grüße €</h1>".encode("cp1252"), "text/html; charset=iso-8859-1", headers={"X-Id": "7"})
     site = Site({"/": legacy, "/a/form": Response('{"n": 1}', "application/json")})
-    site.RequestHandlerClass = Echo
     values = {"z": 0.1 + 0.2, "a": 2**63 + 1, "text": " {{ url }}\n😀 ", "empty": [], "none": None}
 
     def parse(page):
@@ -84,6 +73,7 @@ def test_values_and_requests_arrive_unchanged():
     items = sorted((item.data for item in dolomedes.crawl(start, parse, follow_only=True, **LOCAL)), key=lambda data: data.get("step", -1))
     assert json.dumps(items[0]) == json.dumps({**values, "day": "2027-01-02", "h1": "Grüße €", "id": "7"})
     assert items[1:] == [{"step": step, "n": 1, "css": None} for step in range(3)]
+    posts = [(it.method, it.headers["Content-Type"], it.body) for it in site.log if it.method != "GET"]
     assert sorted(posts) == [
         ("POST", "application/json", json.dumps({"a": "{{ 😀\u2028"}, separators=(",", ":")).encode()),
         ("POST", "application/x-www-form-urlencoded", b"q=a+b&q=%C3%A9"),
@@ -135,7 +125,8 @@ def test_a_worker_that_hangs_dies_or_prints_costs_an_attempt(tmp_path):
     with pytest.warns(IncompleteWarning, match="1 handler_failed"):
         assert names(run) == [f"Lamp {n}" for n in range(4)]
     assert [len(site.requests(f"/p{n}")) for n in range(5)] == [2, 2, 1, 1, 2]
-    wait_for("the workers' end", lambda: not any(is_running(int(mark.read_text())) for mark in tmp_path.glob("Lamp*")))
+    workers = {int(mark.read_text()) for mark in tmp_path.glob("Lamp*")}
+    wait_for("the workers' end", lambda: not any(it.is_alive() for it in all_processes() if it.pid in workers))
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
@@ -151,13 +142,12 @@ def parse(page):
     re.match("(a+)+$", "a" * 99 + "b")
 list(dolomedes.crawl({site.url()!r}, parse, **{LOCAL}))
 """)
-    script = harness.cleanup.enter_context(subprocess.Popen([sys.executable, "spider.py"]))
-    harness.cleanup.callback(script.kill)
+    script = Child(sys.executable, "spider.py")
     wait_for("the callback", Path("busy").exists)
-    processes = family(script.pid)
-    assert len(processes) >= 5
-    script.send_signal(number)
-    wait_for("the end", lambda: not any(map(is_running, processes)), timeout=50)
+    processes = script.descendants()
+    assert len(processes) >= 4
+    script.process.send_signal(number)
+    wait_for("the end", lambda: not script.is_running() and not any(map(Process.is_alive, processes)), timeout=50)
 
 
 def test_items_come_before_the_end_and_again_after_a_break():
@@ -198,7 +188,7 @@ def test_keys_rounds_sinks_and_archives_work_with_callbacks():
     Path("rules.yaml").write_text("rules: [{name: lamp, call: lamp}]")
     Path("lamps.py").write_text("from os import system\ndef lamp(page):\n    return {'name': page.css('h1::text').get()}")
     handler = ["--handler", f"{sys.executable} -m dolomedes lamps.py"]
-    extracted = harness.dolomedes("extract", "--rules", "rules.yaml", *handler, *Path("dolomedes-out").glob("warc/*.gz"))
+    extracted = output_of("extract", "--rules", "rules.yaml", *handler, *Path("dolomedes-out").glob("warc/*.gz"))
     assert extracted.count("Lamp") == 4
     del site.routes["/p0"]
     site.routes["/p1"] = html("<h1>Lamp 1</h1><b>9</b>")
@@ -235,7 +225,7 @@ def test_a_callback_reads_the_rendered_page():
 
 
 def test_scrape_follows_redirects_and_names_a_failure():
-    site = Site({"/": harness.redirect("/new"), "/new": html("<h1>Lamp</h1><a href=/other>Other</a>")})
+    site = Site({"/": redirect("/new"), "/new": html("<h1>Lamp</h1><a href=/other>Other</a>")})
     page = dolomedes.scrape(site.url(), **LOCAL)
     assert (page.url, page.content.splitlines()[0]) == (site.url("/new"), "# Lamp") and not os.listdir()
     with pytest.raises(DolomedesError, match="404"):

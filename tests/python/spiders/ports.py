@@ -16,7 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from api.harness import cleanup, dolomedes, temporary_directory, three_nodes, wait_for
+from api.harness import three_nodes
+from kit import Process, cleanup, descendants, output_of, temporary_directory, wait_for
 
 COOKBOOK = Path(__file__).parents[1] / "cookbook"
 NAMES = ["catalog", "shopify", "stores", "graphql", "news", "members", "gallery"]
@@ -73,21 +74,6 @@ def python(tmp_path_factory):
     return str(venv / "bin/python"), environment
 
 
-def family(pid):
-    found = [pid]
-    for process in found:
-        for path in Path(f"/proc/{process}/task").glob("*/children"):
-            with suppress(OSError):
-                found += map(int, path.read_text().split())
-    return found
-
-
-def is_running(pid):
-    with suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
-    return False
-
-
 @pytest.mark.parametrize("name", NAMES)
 def test_a_port_gives_the_items_of_scrapy_through_kills(name, python):
     sites, directory = Sites(), temporary_directory()
@@ -116,14 +102,15 @@ def test_a_port_gives_the_items_of_scrapy_through_kills(name, python):
             script = start()
             # A handler that dies before its first message is an error of the start.
             wait_for("the first request", lambda: sites.requests > before)
-        processes = family(script.pid)
+        processes = descendants(script.pid)
+        pids = [script.pid, *(process.pid for process in processes)]
         # The script, the crawler, or a worker.
-        victim = processes[min([0, 1, 99][kill % 3], len(processes) - 1)]
+        victim = pids[min([0, 1, 99][kill % 3], len(pids) - 1)]
         with suppress(ProcessLookupError):
             os.kill(victim, signal.SIGKILL)
-        if victim in processes[:2]:
+        if victim in pids[:2]:
             script.wait()
-            wait_for("the end of all processes", lambda: not any(map(is_running, processes)))
+            wait_for("the end of all processes", lambda: not any(map(Process.is_alive, processes)))
             script = start()
     code = script.wait()
     log = (directory / "log").read_text()
@@ -160,5 +147,5 @@ job.wait(strict=True)
         assert script.wait() == 0
         out = directory / name
         if name == "gallery":
-            dolomedes("job", "export", name, "--out", out, "--to", nodes[1].announced(r"advertised at (\S+)\n"), "--insecure")
+            output_of("job", "export", name, "--out", out, *nodes[1].target())
         assert comparable((directory / "printed").read_text(), out) == expected[name]

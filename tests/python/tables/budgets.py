@@ -5,8 +5,9 @@ from itertools import count
 
 import pytest
 
-from render.harness import LOCAL, NOT_FOUND, Server
-from results.harness import Cluster
+from kit import NOT_FOUND, Server
+from render.harness import LOCAL
+from results.harness import ShopCluster
 from tables.harness import HITS, PAGED, Spider, hits, page_number
 
 PAGES = 12
@@ -64,7 +65,7 @@ def test_a_request_with_carried_values_runs_once_and_with_new_values():
 
 @pytest.mark.parametrize("shards", [1, 2])
 def test_a_job_does_the_same_and_its_export_lacks_nothing(shards):
-    site, cluster = Listing(), Cluster(1)
+    site, cluster = Listing(), ShopCluster(1)
     rules = json.dumps({"follow-only": True, "start": site.url(), "rules": [PAGED]})
     cluster("job", "submit", "--name", "shop", "--rules-text", rules, "--shards", shards, "--delay", 0, "--wait", *LOCAL)
     site.take()

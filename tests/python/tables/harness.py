@@ -4,12 +4,12 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 from pathlib import Path
 from urllib.parse import parse_qs
 
-from render.harness import Crawl, Server, cleanup, dolomedes, json_lines, json_response, temporary_directory, wait_for, write_file
+from kit import Server, cleanup, dolomedes, free_port, json_response, temporary_directory, wait_for, watched_group, write_file
+from render.harness import Crawl, json_lines
 
 FIELDS = {"id": {"json": "$.id", "type": "number"}, "price": {"json": "$.price", "type": "number"}}
 HITS = {"name": "product", "each": {"json": "$.hits[*]"}, "fields": FIELDS, "key": ["id"]}
@@ -88,11 +88,7 @@ class Postgres:
             *"-keyout data/server.key -out data/server.crt".split(),
         )
         self.certificate = self.directory / "data/server.crt"
-        # A bound socket that does not listen keeps other tests off the port, also while the server is down.
-        reserved = cleanup.enter_context(socket.socket())
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        self.port = reserved.getsockname()[1]
+        self.port = free_port()
         self.url = f"postgres://crawler:{self.PASSWORD}@127.0.0.1:{self.port}/postgres"
         self.settings = settings or ["--fsync=off", "--ssl=on"]
         cleanup.callback(self.stop)
@@ -103,7 +99,9 @@ class Postgres:
 
     def start(self):
         command = [self.programs / "postgres", "-D", "data", "-h", "127.0.0.1", "-p", str(self.port), "-k", "", *self.settings]
-        self.process = subprocess.Popen(command, cwd=self.directory, user=self.user, stderr=subprocess.DEVNULL)
+        self.process = subprocess.Popen(
+            command, cwd=self.directory, user=self.user, stderr=subprocess.DEVNULL, process_group=watched_group()
+        )
         wait_for("PostgreSQL", lambda: subprocess.run([self.programs / "pg_isready", "-qd", self.url]).returncode == 0)
 
     def stop(self):

@@ -8,7 +8,8 @@ import pyarrow.parquet
 import pytest
 
 from api.harness import three_nodes
-from render.harness import LOCAL, NOT_FOUND, QUICK, Response, Server, dolomedes, html, json_lines, json_response
+from kit import NOT_FOUND, Response, Server, dolomedes, html, json_response
+from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, listing, prices
 
 FRONT = {"name": "front", "follow": {"css": "a", "rule": "product"}}

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from render.harness import NOT_FOUND, Crawl, Response, Server, html, json_response, redirect
+from kit import NOT_FOUND, Response, Server, html, json_response, redirect
+from render.harness import Crawl
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, listing, page_number
 
 CARDS = {**PAGED, "each": {"css": "li.card"}, "fields": {"id": {"css": "i", "type": "number"}, "price": {"css": "b"}}}

@@ -6,8 +6,9 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from render.harness import LOCAL, NOT_FOUND, Child, Gate, Server, html
-from results.harness import Cluster
+from kit import NOT_FOUND, Child, Gate, Server, html
+from render.harness import LOCAL
+from results.harness import ShopCluster
 from tables.harness import HITS, PAGED, Spider, hits, listing
 
 LIST = {"name": "list", "match": {"url": "/$"}, "follow": {"css": "a", "rule": "product"}}
@@ -63,11 +64,11 @@ def test_a_node_does_not_blame_a_rule_whose_pages_others_have_fetched():
     site = Server(default=lambda request: hits([int(request.path[1:])]))
     site.routes["/robots.txt"] = html("")
     site.routes["/"] = html("".join(f"<a href={site.url(f'/{it}', f'h{it}.test')}></a>" for it in range(60)))
-    cluster = Cluster(3)
+    cluster = ShopCluster(3)
     rules = json.dumps({"follow-only": True, "start": site.url(), "rules": [LIST, HITS, UNUSED]})
     cluster("job", "submit", "--name", "shop", "--rules-text", rules, "--scope", "any", "--wait", "--strict", *LOCAL)
     assert len(cluster.export().items()) == 60
-    assert complaints("".join(node.child.stderr for node in cluster.nodes)) == ["rule `unused` has matched no page"]
+    assert complaints("".join(node.stderr for node in cluster.nodes)) == ["rule `unused` has matched no page"]
 
 
 def crash_in_a_listing(changes, *rules):
@@ -80,7 +81,7 @@ def crash_in_a_listing(changes, *rules):
         return hits([position], next=f"{position + 1}-{next(nonces) * changes}" if position < 5 else None)
 
     site = Server({"/": answer}, default=lambda it: NOT_FOUND if it.path == "/robots.txt" else hits([7]))
-    cluster = Cluster(1)
+    cluster = ShopCluster(1)
     [node] = cluster.nodes
     submit(cluster, site.url(), *rules)
 
@@ -88,15 +89,15 @@ def crash_in_a_listing(changes, *rules):
         records = sum(path.read_text().count("\n") for path in node.files())
         return gate.arrivals and records == 2 * len(rules)
 
-    node.child.wait_for("the first records", has_all_other_records)
+    node.wait_for("the first records", has_all_other_records)
 
     # The node dies at the record of the third page, whose next page is queued by then.
     segment = max(node.data.glob("jobs/*/spool/0*"))
     inject = ["--trace=write", "--inject=write:error=EIO:signal=KILL"]
-    strace = Child("strace", "--follow-forks", "--attach", node.child.process.pid, "--trace-path", segment, *inject)
+    strace = Child("strace", "--follow-forks", "--attach", node.process.pid, "--trace-path", segment, *inject)
     strace.wait_for("strace", lambda: "attached" in strace.stderr)
     gate.opened.set()
-    node.child.finish(-9)
+    node.finish(-9)
     node.restart()
     return cluster
 
@@ -116,4 +117,4 @@ def test_a_job_warns_of_a_forked_listing_whose_items_are_behind_links():
     listed["follow"] = [listed["follow"], {"url": "/{{ id }}", "rule": "product"}]
     cluster = crash_in_a_listing(True, listed, UNKEYED)
     assert not cluster.json("job", "wait", "shop")["shortfalls"]
-    assert "if its links differ in every response, rule `product` has duplicate" in cluster.nodes[0].child.stderr
+    assert "if its links differ in every response, rule `product` has duplicate" in cluster.nodes[0].stderr

@@ -2,9 +2,9 @@
 
 import shutil
 
-from api.harness import contains
 from api.sharing import ask, one_node
-from render.harness import LOCAL, QUICK, Server, json_lines, json_response, wait_for
+from kit import Server, contains, json_response, wait_for
+from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, hits, listing
 
 
@@ -70,7 +70,7 @@ def test_an_outage_is_bridged_and_a_repeated_batch_is_recognised():
     site.routes["/"] = hits([2, 3], 6)
     child = spider.start("--refresh")
     child.wait_for("the warning", lambda: "retrying" in child.stderr and len(spider.items()) == 5)
-    child.close()
+    child.kill()
     database.start()
     data = spider.out.with_name("data")
     shutil.copytree(data, data.with_name("copy"))

@@ -14,7 +14,8 @@ from dataclasses import replace
 import pytest
 
 from api.harness import three_nodes
-from render.harness import LOCAL, NOT_FOUND, QUICK, Response, Server, dolomedes, html, json_lines, json_response, redirect
+from kit import NOT_FOUND, Response, Server, dolomedes, html, json_response, redirect
+from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, page_number, prices
 
 ROUNDS = 30
@@ -144,7 +145,7 @@ def test_one_machine(seed):
             child = spider.start("--refresh")
             while child.is_running() and not shop.is_due.wait(0.01):
                 pass
-            child.close()
+            child.kill()
             if shop.chance.random() < 0.3:
                 # The rest of the round sees another shop. It has no right result, but must leave nothing wrong behind.
                 shop.change()
