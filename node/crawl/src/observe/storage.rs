@@ -12,6 +12,7 @@ use dolomedes_telemetry::metrics::{
     process,
     sampler::{Sampler, Samples},
 };
+use hyperloglockless::AtomicHyperLogLog;
 use opentelemetry::KeyValue;
 
 use crate::model::job::JOB;
@@ -47,7 +48,7 @@ pub fn observe_storage(groups: impl Fn() -> Vec<Group> + Send + 'static, dir: &P
                 &instruments.distinct_hosts,
             ),
         ] {
-            samples.gauge(name, help, &[], sketch.count() as f64);
+            samples.gauge(name, help, &[], estimate(sketch));
         }
         process::sample(samples);
     });
@@ -143,5 +144,24 @@ fn disk(samples: &mut Samples, dir: &Path) {
         ("crawler_disk_size_bytes", "Size of the data directory's file system", disk.f_blocks),
     ] {
         samples.gauge(name, help, &[], blocks as f64 * disk.f_frsize as f64);
+    }
+}
+
+/// The sketch's own `count` rounds down, which makes small numbers too low by one.
+fn estimate(sketch: &AtomicHyperLogLog) -> f64 {
+    sketch.raw_count().round()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_hosts_are_counted_exactly() {
+        let sketch = AtomicHyperLogLog::seeded(crate::observe::SKETCH_PRECISION, 0);
+        for hosts in 0..20 {
+            assert_eq!(estimate(&sketch), f64::from(hosts));
+            sketch.insert_hash(xxhash_rust::xxh3::xxh3_64(format!("h{hosts}.web.test").as_bytes()));
+        }
     }
 }
