@@ -7,44 +7,68 @@
 //! rejects the forwarded request, and a replica stops instead of diverging.
 
 use bytes::Bytes;
+use prost::Message;
 
 use super::{
     Command, Refusal, filtered_put, item_keys, placement, reconcile, redrive, requeue, rounds, shards,
     shortfalls,
 };
 
-/// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
-/// [`Reply`](super::Reply).
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Extension {
+/// Declares each extension once: its message, its number in the log, and the cluster version that introduced it.
+macro_rules! extensions {
+    ($($(#[doc $($doc:tt)*])* $name:ident($message:ty) = $number:literal, since $since:expr $(, only in $cfg:ident)?;)*) => {
+        /// A command added after cluster version 2. Each variant holds a prost message, and is answered with a released
+        /// [`Reply`](super::Reply).
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Extension { $($(#[doc $($doc)*])* $(#[cfg($cfg)])? $name($message),)* }
+
+        impl Extension {
+            /// The cluster version that introduced this command.
+            pub fn since(&self) -> u32 {
+                match self { $($(#[cfg($cfg)])? Self::$name(_) => $since,)* }
+            }
+
+            /// The size of its encoding.
+            #[doc(hidden)]
+            pub fn body_len(&self) -> usize {
+                match self { $($(#[cfg($cfg)])? Self::$name(message) => message.encoded_len(),)* }
+            }
+
+            pub(crate) fn encode(&self) -> EncodedExtension {
+                let (number, body) = match self { $($(#[cfg($cfg)])? Self::$name(it) => ($number, it.encode_to_vec()),)* };
+                EncodedExtension { number, body: body.into() }
+            }
+        }
+
+        impl EncodedExtension {
+            fn decode_known_fields(&self) -> Option<Extension> {
+                match self.number {
+                    $($(#[cfg($cfg)])? $number => Message::decode(self.body.clone()).ok().map(Extension::$name),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+// A number is never given to another extension.
+extensions! {
     /// Replaces the record of the cluster's certificate authority in group 0. → [`Reply::Checkpoint`](super::Reply::Checkpoint)
-    SetAuthority(SetAuthority),
-    #[doc(hidden)]
-    SetRounds(rounds::SetRounds),
-    #[doc(hidden)]
-    CompleteVisits(rounds::CompleteVisits),
-    #[doc(hidden)]
-    Adopt(rounds::Adopt),
-    #[doc(hidden)]
-    ClaimKeys(item_keys::ClaimKeys),
-    #[doc(hidden)]
-    FilteredPut(filtered_put::FilteredPut),
-    #[doc(hidden)]
-    SetPlacement(placement::SetPlacement),
-    #[doc(hidden)]
-    Shards(shards::ShardCommand),
-    #[doc(hidden)]
-    SetShortfall(shortfalls::SetShortfall),
-    #[doc(hidden)]
-    Reconcile(reconcile::Reconcile),
-    #[doc(hidden)]
-    RequeueTail(requeue::RequeueTail),
-    #[doc(hidden)]
-    RedriveFrom(redrive::RedriveFrom),
+    SetAuthority(SetAuthority) = 1, since 3;
+    #[doc(hidden)] SetRounds(rounds::SetRounds) = 2, since rounds::SINCE;
+    #[doc(hidden)] CompleteVisits(rounds::CompleteVisits) = 3, since rounds::SINCE;
+    #[doc(hidden)] Adopt(rounds::Adopt) = 4, since rounds::SINCE;
+    #[doc(hidden)] ClaimKeys(item_keys::ClaimKeys) = 5, since rounds::SINCE;
+    #[doc(hidden)] FilteredPut(filtered_put::FilteredPut) = 6, since filtered_put::SINCE;
+    #[doc(hidden)] SetPlacement(placement::SetPlacement) = 7, since placement::SINCE;
+    #[doc(hidden)] Shards(shards::ShardCommand) = 8, since shards::SINCE;
+    #[doc(hidden)] SetShortfall(shortfalls::SetShortfall) = 9, since shortfalls::SINCE;
+    #[doc(hidden)] Reconcile(reconcile::Reconcile) = 10, since reconcile::SINCE;
+    #[doc(hidden)] RequeueTail(requeue::RequeueTail) = 11, since requeue::SINCE;
+    #[doc(hidden)] RedriveFrom(redrive::RedriveFrom) = 12, since redrive::SINCE;
     /// Writes the checkpoint with this name.
-    #[cfg(test)]
-    Example(String),
+    Example(String) = 0, since 3, only in test;
 }
 
 /// The arguments of [`Extension::SetAuthority`].
@@ -65,25 +89,6 @@ impl SetAuthority {
 }
 
 impl Extension {
-    /// The cluster version that introduced this command.
-    pub fn since(&self) -> u32 {
-        match *self {
-            Self::SetAuthority(_) => 3,
-            Self::FilteredPut(_) => filtered_put::SINCE,
-            Self::SetPlacement(_) => placement::SINCE,
-            Self::Shards(_) => shards::SINCE,
-            Self::SetShortfall(_) => shortfalls::SINCE,
-            Self::Reconcile(_) => reconcile::SINCE,
-            Self::RequeueTail(_) => requeue::SINCE,
-            Self::RedriveFrom(_) => redrive::SINCE,
-            Self::SetRounds(_) | Self::CompleteVisits(_) | Self::Adopt(_) | Self::ClaimKeys(_) => {
-                rounds::SINCE
-            }
-            #[cfg(test)]
-            Self::Example(_) => 3,
-        }
-    }
-
     /// The command to submit, alone or inside a [`Command::Once`]. Pass `ClusterNode::cluster_version`, or
     /// `MAX_CLUSTER_VERSION` on an embedded node.
     ///
@@ -99,53 +104,9 @@ impl Extension {
         Ok(self.encode().into_carrier())
     }
 
-    /// The size of its encoding.
-    #[doc(hidden)]
-    pub fn body_len(&self) -> usize {
-        use prost::Message as _;
-        match self {
-            #[cfg(test)]
-            Self::Example(name) => name.encoded_len(),
-            Self::SetAuthority(set) => set.encoded_len(),
-            Self::SetRounds(set) => set.encoded_len(),
-            Self::CompleteVisits(complete) => complete.encoded_len(),
-            Self::Adopt(adopt) => adopt.encoded_len(),
-            Self::ClaimKeys(claim) => claim.encoded_len(),
-            Self::FilteredPut(put) => put.encoded_len(),
-            Self::SetPlacement(set) => set.encoded_len(),
-            Self::Shards(command) => command.encoded_len(),
-            Self::SetShortfall(set) => set.encoded_len(),
-            Self::Reconcile(command) => command.encoded_len(),
-            Self::RequeueTail(command) => command.encoded_len(),
-            Self::RedriveFrom(command) => command.encoded_len(),
-        }
-    }
-
     /// The extension that `command` carries, if any.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         EncodedExtension::of(command)?.decode()
-    }
-
-    /// A number is never given to another extension.
-    pub(crate) fn encode(&self) -> EncodedExtension {
-        use prost::Message as _;
-        let (number, body) = match self {
-            #[cfg(test)]
-            Self::Example(name) => (0, name.encode_to_vec()),
-            Self::SetAuthority(set) => (1, set.encode_to_vec()),
-            Self::SetRounds(set) => (2, set.encode_to_vec()),
-            Self::CompleteVisits(complete) => (3, complete.encode_to_vec()),
-            Self::Adopt(adopt) => (4, adopt.encode_to_vec()),
-            Self::ClaimKeys(claim) => (5, claim.encode_to_vec()),
-            Self::FilteredPut(put) => (6, put.encode_to_vec()),
-            Self::SetPlacement(set) => (7, set.encode_to_vec()),
-            Self::Shards(command) => (8, command.encode_to_vec()),
-            Self::SetShortfall(set) => (9, set.encode_to_vec()),
-            Self::Reconcile(command) => (10, command.encode_to_vec()),
-            Self::RequeueTail(command) => (11, command.encode_to_vec()),
-            Self::RedriveFrom(command) => (12, command.encode_to_vec()),
-        };
-        EncodedExtension { number, body: body.into() }
     }
 }
 
@@ -183,23 +144,7 @@ impl EncodedExtension {
 
     /// `None` if this binary does not know the extension or one of its fields.
     pub(crate) fn decode(&self) -> Option<Extension> {
-        let extension = match self.number {
-            #[cfg(test)]
-            0 => prost::Message::decode(self.body.clone()).ok().map(Extension::Example),
-            1 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetAuthority),
-            2 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetRounds),
-            3 => prost::Message::decode(self.body.clone()).ok().map(Extension::CompleteVisits),
-            4 => prost::Message::decode(self.body.clone()).ok().map(Extension::Adopt),
-            5 => prost::Message::decode(self.body.clone()).ok().map(Extension::ClaimKeys),
-            6 => prost::Message::decode(self.body.clone()).ok().map(Extension::FilteredPut),
-            7 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetPlacement),
-            8 => prost::Message::decode(self.body.clone()).ok().map(Extension::Shards),
-            9 => prost::Message::decode(self.body.clone()).ok().map(Extension::SetShortfall),
-            10 => prost::Message::decode(self.body.clone()).ok().map(Extension::Reconcile),
-            11 => prost::Message::decode(self.body.clone()).ok().map(Extension::RequeueTail),
-            12 => prost::Message::decode(self.body.clone()).ok().map(Extension::RedriveFrom),
-            _ => None,
-        };
+        let extension = self.decode_known_fields();
         // prost skips unknown fields, which would let replicas of different releases apply different commands.
         extension.filter(|extension: &Extension| extension.encode() == *self)
     }
