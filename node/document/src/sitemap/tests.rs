@@ -1,7 +1,6 @@
 use std::io::Write;
 
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use flate2::{Compression, write::GzEncoder};
 use proptest::prelude::*;
 
 use super::*;
@@ -49,6 +48,9 @@ fn forms() {
         ("<urlset><url><loc>http://a.test/&#xFFFFFFFF;</loc></url><url><loc>http://a.test/2</loc></url></urlset>".into(), UrlSet, &["http://a.test/2"], 1),
         (format!("<urlset><url><loc>http://a.test/{}</loc></url><url><loc>http://a.test/2</loc></url></urlset>", "x".repeat(9000)), UrlSet, &["http://a.test/2"], 1),
         ("<urlset><url><loc>http://a.test/1</loc></url><url><loc>http://a.test/cut".into(), UrlSet, &["http://a.test/1"], 1),
+        ("<urlset><url><loc>http://a.test/1</loc></url>".into(), UrlSet, &["http://a.test/1"], 1),
+        ("<sitemapindex><sitemap><loc>http://a.test/1</loc>".into(), Index, &["http://a.test/1"], 1),
+        ("<urlset/>".into(), UrlSet, &[], 0),
         ("<!DOCTYPE x [<!ENTITY a 'b'>]><urlset><url><loc>http://a.test/&a;</loc></url></urlset>".into(), UrlSet, &["http://a.test/&a;"], 0),
         (r#"<rss version="2.0"><channel><link>http://a.test/</link><atom:link href="http://a.test/self"/><item><link>http://a.test/1</link><pubDate>now</pubDate></item></channel></rss>"#.into(), Rss, &["http://a.test/1"], 0),
         (r#"<rdf:RDF><item rdf:about="x"><title>t</title><link>http://a.test/1</link></item></rdf:RDF>"#.into(), Rss, &["http://a.test/1"], 0),

@@ -3,10 +3,12 @@
 
 use std::io::BufRead;
 
-use quick_xml::Reader;
-use quick_xml::escape::{resolve_xml_entity, unescape};
-use quick_xml::events::{BytesStart, Event};
-use quick_xml::name::QName;
+use quick_xml::{
+    Reader,
+    escape::{resolve_xml_entity, unescape},
+    events::{BytesStart, Event},
+    name::QName,
+};
 
 use super::{Output, SitemapEntry, SitemapFormat};
 
@@ -74,10 +76,14 @@ pub(super) fn read<'a, R: BufRead>(input: &mut R, mut output: Output<'a>) -> (Si
     }
     let prefix = prefix(root.name()).map(str::to_owned);
     let mut scanner = Scanner { output, format, prefix, draft: None, field: None, text: String::new() };
+    let mut is_closed = false;
     read_while(&mut reader, |token| {
         match token {
             Token::Start(tag) => scanner.on_start(tag),
-            Token::End(name) => scanner.on_end(name),
+            Token::End(name) => {
+                is_closed |= local(name).eq_ignore_ascii_case(local(root.name()));
+                scanner.on_end(name);
+            }
             Token::Text(text) => scanner.push(text),
             Token::BadReference if scanner.field.is_none() => {}
             Token::BadReference | Token::Error => scanner.on_error(),
@@ -86,6 +92,10 @@ pub(super) fn read<'a, R: BufRead>(input: &mut R, mut output: Output<'a>) -> (Si
     });
     if !scanner.output.is_full() {
         scanner.finish_entry();
+        // The file is cut off, so any number of entries may be missing.
+        if !is_closed && scanner.output.errors == 0 {
+            scanner.output.error();
+        }
     }
     (format, scanner.output)
 }
