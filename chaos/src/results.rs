@@ -1,10 +1,10 @@
-//! Simulates the copies of a job's results. The real [plan](dolomedes_server::jobs::copies::plan) decides. Disks, pulls and the
+//! Simulates the copies of a job's results. The real [plan](dolomedes_server::results::copies::plan) decides. Disks, pulls and the
 //! frontier are models: orders are late or lost, pulls stop halfway, and nodes freeze, fill up, lose their disks and are replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dolomedes_netproto::wire::v1::{CopyOrder, PartHead, PartId, PartRecord, StoredPart};
-use dolomedes_server::jobs::copies::plan::{Member, Members, View};
+use dolomedes_server::results::copies::plan::{Member, Members, View};
 
 use crate::{
     invariant::{Violation, violation},

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from kit import Server, dolomedes, write_file
+from kit import Site, dolomedes, write_file
 from tables.harness import PAGED, Postgres, Spider, hits, page_number
 
 pytestmark = pytest.mark.timeout(0)
@@ -22,7 +22,7 @@ def measure(what, child):
 
 
 def test_memory_of_a_round():
-    site = Server()
+    site = Site()
     spider = Spider(site.url(), PAGED)
     for first in (0, 10_000):
         ids = range(first, first + ITEMS)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kit import NOT_FOUND, Response, Server, dolomedes, temporary_directory
+from kit import NOT_FOUND, Response, Site, dolomedes, temporary_directory
 from render.harness import LOCAL, crawl, rule_file
 
 TOOLS = Path.home() / ".cache/dolomedes-themes/bin"
@@ -63,7 +63,7 @@ def test_most_fields_are_restored_and_none_is_wrong():
         path = sites[shown[-1]] / request.path.lstrip("/")
         return Response(path.read_bytes(), "text/html; charset=utf-8") if path.is_file() else NOT_FOUND
 
-    site = Server(default=answer)
+    site = Site(default=answer)
     urls = [site.url(f"/{path.stem}.html") for path in MANUAL]
 
     def items(theme, file):

@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 import pytest
 
-from kit import Child, Response, Server, temporary_directory
+from kit import Child, Response, Site, temporary_directory
 from render.harness import Crawl
 
 ARTICLES = 60
@@ -92,7 +92,7 @@ def cgit():
         status = int(headers.pop("Status", "200")[:3])
         return Response(body, headers.pop("Content-Type", "text/plain"), status=status, headers=headers)
 
-    site = Server(default=answer)
+    site = Site(default=answer)
     return site.url("/project/"), {site.url(f"/project/tree/{name}") for name in names}
 
 

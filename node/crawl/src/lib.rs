@@ -1,6 +1,6 @@
 //! One job on one node: its configuration, the crawl loop, and the policies that it applies.
 //!
-//! Its modules are layers, listed in `layers.rs`. None imports from a higher one.
+//! Its modules are layers, listed in `tests/tests/suite/layers.rs`. None imports from a higher one.
 //!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
@@ -11,8 +11,6 @@ pub mod config;
 pub mod crawl;
 mod credentials;
 mod frontier;
-#[cfg(test)]
-mod layers;
 mod links;
 pub mod middleware;
 mod model;

@@ -7,6 +7,7 @@
 
 mod changes;
 pub mod documents;
+mod extraction;
 mod gone;
 pub mod handlers;
 mod health;
@@ -22,25 +23,23 @@ use dolomedes_netproto::fetch::link_header;
 use dolomedes_options::document::read_text;
 use dolomedes_rules as rules;
 use dolomedes_rules::{
-    Answer, Content, ContentFormat, Extraction, FieldError, FileKind, Item, ListingPage, Metadata, NaiveDate,
-    Page, Planned, Problem, Profile, Request, RuleSet, bound::Bound,
+    Answer, Content, FieldError, NaiveDate, Page, Problem, Profile, Request, RuleSet, bound::Bound,
 };
 use serde::Serialize;
 use tokio::sync::oneshot;
 use url::Url;
 
-use self::changes::Change;
-pub use self::changes::Digests;
-pub use self::gone::{GONE_FILE, Missed};
-pub use self::health::{Health, Symptom, describe};
-pub use self::held::Held;
-pub use self::pool::submit as on_pool;
+pub use self::{
+    changes::Digests,
+    extraction::extract,
+    gone::{GONE_FILE, Missed},
+    health::{Health, Symptom, describe},
+    held::Held,
+    pool::submit as on_pool,
+};
 
 /// The name of the output file.
 pub const FILE: &str = "items.jsonl";
-const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; `cap` in its record says why, and --max-body raises the size limit";
-/// Bytes of item lines per page. Each line repeats the URL, so the engine's limit on field data does not bound them.
-const MAX_ITEM_BYTES: usize = 32 << 20;
 
 /// Relations of one link in a header.
 const MAX_RELATIONS: usize = 16;
@@ -155,6 +154,12 @@ pub struct Input {
 }
 
 impl Input {
+    /// A whole document that no rule has requested, without headers or a date.
+    pub fn new(url: Url, content_type: Option<ContentType>, body: Bytes) -> Self {
+        let (request, headers, fetched_at) = Default::default();
+        Self { url, request, content_type, headers, body, truncated: false, fetched_at }
+    }
+
     /// The document as the engine takes it.
     pub fn page(&self) -> Page<'_> {
         Page { url: &self.url, content_type: self.content_type.as_ref(), body: &self.body }
@@ -204,12 +209,6 @@ pub struct Output {
     pub held: Vec<Held>,
     /// The rule of each item that was dropped because an earlier one has its key.
     pub duplicates: Vec<String>,
-    /// The requests that are more than a plain link.
-    pub requests: Vec<Planned>,
-    /// See [`rules::Results::next_page`].
-    pub next_page: Option<Planned>,
-    /// See [`rules::Results::repeats`].
-    pub repeats: Option<String>,
     /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
     pub data_hash: Option<u64>,
     /// What to compare the next visit with.
@@ -218,39 +217,24 @@ pub struct Output {
     pub failed: bool,
     /// Set if a rule's function has given no answer. The page then has no results at all.
     pub call_failure: Option<handlers::CallFailure>,
-    /// If it was asked for.
-    pub metadata: Option<Metadata>,
-    /// The notes of `rest` that the extraction itself has caused, each with its kind.
-    pub problems: Vec<(Problem, String)>,
-    /// The first error of a field, with the names of its rule and field.
-    pub field_error: Option<String>,
     /// The items of the last visit that the page lacks.
     pub missed: Vec<Missed>,
     /// The ids of the items without a key, if they have a `version`.
     pub unkeyed: Vec<u128>,
     /// Whether one of those should have had a key, or a key is undecodable.
     pub lacks_key: bool,
-    /// See [`rules::Results::listings`].
-    pub listings: Vec<ListingPage>,
-    /// See [`rules::Results::filled`].
-    pub filled: Vec<Vec<u32>>,
-    /// See [`rules::Results::field_names`].
-    pub field_names: Vec<Vec<String>>,
-    /// See [`rules::Results::left_out`].
-    pub left_out: Vec<u32>,
-    /// See [`rules::Results::warnings`].
-    pub warnings: Vec<String>,
-    /// See [`rules::Results::depends_on_headers`].
-    pub depends_on_headers: bool,
-    /// See [`rules::Results::remark`].
-    pub remark: Option<&'static str>,
     /// The title of a PDF or Office file.
     pub title: Option<String>,
-    /// Everything but the items.
-    pub rest: Extraction,
+    /// What the engine has found, but for the items, which have moved to `lines` and `held`.
+    pub found: rules::Results,
 }
 
 impl Output {
+    /// Whether the page may have items or links that this output lacks.
+    pub fn may_lack_content(&self) -> bool {
+        self.found.problems.iter().any(|(problem, _)| problem.hides_content())
+    }
+
     /// Appends the held items to `lines` without fetching files, except those whose key is in `seen`.
     pub fn settle_offline(&mut self, seen: &mut HashSet<u128>) {
         let mut lines = Vec::from(std::mem::take(&mut self.lines));
@@ -267,7 +251,7 @@ impl Output {
 
     /// Takes `duplicates` out of the counts of their rules.
     pub fn discount_duplicates(&mut self) {
-        for (name, counts) in &mut self.rest.counts {
+        for (name, counts) in &mut self.found.extraction.counts {
             let dropped = self.duplicates.iter().filter(|rule| *rule == name).count();
             counts.items = counts.items.saturating_sub(dropped as u64);
         }
@@ -328,19 +312,16 @@ impl Pending {
 }
 
 fn unanswered(failure: handlers::CallFailure) -> Output {
-    let mut output = Output { failed: true, ..Output::default() };
-    output.rest.notes.push(failure.cause.clone());
-    output.rest.notes.extend(failure.traceback.clone());
-    output.call_failure = Some(failure);
-    output
+    let mut problems = vec![(Problem::Rule, failure.cause.clone())];
+    problems.extend(failure.traceback.clone().map(|traceback| (Problem::Rule, traceback)));
+    let found = rules::Results { problems, ..Default::default() };
+    Output { failed: true, found, call_failure: Some(failure), ..Output::default() }
 }
 
 fn failed() -> Output {
-    let mut output = Output { failed: true, ..Output::default() };
-    let note = "extraction failed with an internal error; please report this page";
-    output.rest.notes.push(note.to_owned());
-    output.problems.push((Problem::Document, note.to_owned()));
-    output
+    let cause = "extraction failed with an internal error; please report this page".to_owned();
+    let found = rules::Results { problems: vec![(Problem::Document, cause)], ..Default::default() };
+    Output { failed: true, found, ..Output::default() }
 }
 
 #[derive(Serialize)]
@@ -387,191 +368,4 @@ fn item_id(url: &str, position: u32, rule: &str) -> u128 {
 
 fn hash(text: &str) -> u128 {
     u128::from_be_bytes(blake3::hash(text.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default())
-}
-
-fn key_hash(item: &Item, version: Option<&RuleVersion>) -> Option<u128> {
-    let text = serde_json::json!([item.rule, version?.rules.key_of(item)?]).to_string();
-    Some(hash(&text))
-}
-
-/// Extracts on this thread, which must be one of the [pool](on_pool).
-pub fn extract(
-    input: &Input,
-    version: Option<&RuleVersion>,
-    content: Option<Content>,
-    wants_metadata: bool,
-    with: &Comparison,
-) -> Output {
-    let rules::Results {
-        extraction: mut rest,
-        requests,
-        next_page,
-        repeats,
-        mut metadata,
-        mut problems,
-        listings,
-        filled,
-        field_names,
-        left_out,
-        warnings,
-        depends_on_headers,
-        remark,
-    } = rules::extract_visit(
-        &input.page(),
-        rules::Visit {
-            headers: version.map(|_| input.parsed_headers()).as_ref(),
-            request: &input.request,
-            today: with.today.or_else(|| input.fetched_at.get(..10)?.parse().ok()),
-            failure: with.failure.as_deref(),
-            answers: &with.answers,
-        },
-        version.map(|version| &version.rules),
-        content,
-        wants_metadata,
-    );
-    let as_text = content.filter(|content| content.format != ContentFormat::Html);
-    let mut title = None;
-    if (as_text.is_some() || wants_metadata)
-        && let Some(kind) = input.page().file_kind()
-        && (as_text.is_some() || kind != FileKind::Unsupported)
-    {
-        let mut reply = documents::read(&input.body, kind, as_text);
-        title = reply.title.take();
-        metadata = metadata.map(|_| reply.metadata());
-        rest.content = as_text.and(reply.content);
-        problems.extend(reply.notes.iter().map(|note| (Problem::Document, note.clone())));
-        rest.notes.extend(reply.notes);
-    }
-    let field_error = rest.items.iter().find_map(|item| {
-        let FieldError { field, message } =
-            item.errors.iter().find(|error| error.message != rules::UNDECODABLE)?;
-        Some(format!("rule `{}`, field `{field}`: {message}", item.rule))
-    });
-    let (mut lines, mut dropped) = (Vec::new(), 0);
-    let mut data = Vec::new();
-    let mut data_hash = rest.counts.iter().any(|(_, counts)| counts.items + counts.empty > 0).then_some(0);
-    if input.truncated {
-        rest.notes.push(TRUNCATED.to_owned());
-    }
-    let rules_version = version.map_or("", |version| &version.id);
-    let (mut items, mut keyed, mut keys, mut duplicates) =
-        (Vec::new(), Vec::new(), HashSet::new(), Vec::new());
-    for mut item in std::mem::take(&mut rest.items) {
-        if input.truncated {
-            item.errors.push(FieldError { field: String::new(), message: TRUNCATED.to_owned() });
-        }
-        data.clear();
-        if serde_json::to_writer(&mut data, &item.data).is_ok() {
-            data_hash = data_hash.map(|hash| xxhash_rust::xxh3::xxh3_64_with_seed(&data, hash));
-        }
-        match key_hash(&item, version) {
-            None => items.push(item),
-            Some(key) if keys.insert(key) => keyed.push((key, item)),
-            Some(_) => duplicates.push(item.rule),
-        }
-    }
-    let mut digests = Digests::of(&items, rules_version);
-    let marked = with.marks.then(|| with.last.changes(&items, &digests));
-    let id_url = with.id_url.as_deref().unwrap_or(input.url.as_str());
-    let downloads: Vec<_> = version.into_iter().flat_map(|version| version.rules.downloads()).collect();
-    let hold = |item: Item, id: String| {
-        let rule = item.rule.clone();
-        let mut held =
-            Held::of(item, downloads.iter().filter(|(own, _)| *own == rule).map(|(_, field)| *field));
-        (held.id, held.url) = (id, input.url.to_string());
-        (held.rules_version, held.fetched_at) = (rules_version.to_owned(), input.fetched_at.clone());
-        held
-    };
-    let mut held = Vec::new();
-    let mut lacks_key = false;
-    for (key, item) in keyed {
-        for error in item.errors.iter().filter(|error| error.message == rules::UNDECODABLE) {
-            lacks_key |=
-                version.and_then(|it| it.profile(&item.rule)).is_some_and(|it| it.key.contains(&error.field));
-        }
-        digests.add_keyed(&item, rules_version, key);
-        let mut item = hold(item, format!("{key:032x}"));
-        item.key = Some(key);
-        held.push(item);
-    }
-    let mut changes = marked.into_iter().flatten();
-    let mut unkeyed = Vec::new();
-    for item in items {
-        let id = item_id(id_url, item.index, &item.rule);
-        unkeyed.extend(with.version.map(|_| id));
-        lacks_key |= !item.errors.is_empty()
-            && version.and_then(|it| it.profile(&item.rule)).is_some_and(|it| !it.key.is_empty());
-        let change = changes.next();
-        let (change, changed_fields) = match &change {
-            Some(Change::Unchanged) if with.only_changes => continue,
-            Some(Change::Unchanged) => (Some("unchanged"), None),
-            Some(Change::Changed(fields)) => (Some("changed"), fields.as_deref()),
-            Some(Change::New) => (Some("new"), None),
-            None => (None, None),
-        };
-        let id = format!("{id:032x}");
-        if downloads.iter().any(|(rule, _)| *rule == item.rule) {
-            let mut item = hold(item, id);
-            item.version = with.version;
-            (item.change, item.changed_fields) =
-                (change.map(str::to_owned), changed_fields.map(<[_]>::to_vec));
-            held.push(item);
-            continue;
-        }
-        let line = Line {
-            id: &id,
-            url: input.url.as_str(),
-            rule: &item.rule,
-            rules_version,
-            fetched_at: &input.fetched_at,
-            data: &item.data,
-            errors: &item.errors,
-            change,
-            changed_fields,
-            version: with.version,
-            key: None,
-        };
-        dropped += usize::from(lines.len() >= MAX_ITEM_BYTES || !line.append_to(&mut lines));
-    }
-    if dropped > 0 {
-        let note = format!("{dropped} items exceed the output limit of one page; narrow the `each` selector");
-        rest.notes.push(note.clone());
-        problems.push((Problem::Rule, note));
-    }
-    let mut missed = with.missed(&digests, input.url.as_str());
-    if with.is_partial && !missed.is_empty() {
-        rest.notes.push("items of the last visit are missing, but are not marked as gone, because the page may be incomplete".into());
-    }
-    if !rest.notes.is_empty() {
-        // A note means that items may be missing although the page has them.
-        digests.keep_missing(&with.last);
-        missed.clear();
-    }
-    Output {
-        lines: lines.into(),
-        held,
-        duplicates,
-        requests,
-        next_page,
-        repeats,
-        data_hash,
-        digests,
-        failed: false,
-        call_failure: None,
-        metadata,
-        problems,
-        field_error,
-        missed,
-        unkeyed,
-        lacks_key,
-        listings,
-        filled,
-        field_names,
-        left_out,
-        warnings,
-        depends_on_headers,
-        remark,
-        title,
-        rest,
-    }
 }

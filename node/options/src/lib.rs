@@ -7,6 +7,7 @@
 
 pub mod clock;
 pub mod cron;
+pub mod declaration;
 pub mod document;
 pub mod file;
 pub mod host_pattern;

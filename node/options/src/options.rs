@@ -1,7 +1,8 @@
 //! The flags of `crawl`, which are also the keys of the options file. This module only parses values;
 //! the crawl crate's `config` validates them and applies defaults.
 //!
-//! `[since N]` after a job option is the cluster version that introduced it; see [`crate::versions`].
+//! The brackets after a job option make its [`Declaration`]: `since N`, then `update N` if `job update` can change it, then
+//! `serve` if the HTTP API takes it from the operator. A text after either replaces the help there.
 
 use std::{net::IpAddr, path::PathBuf};
 
@@ -11,7 +12,7 @@ use dolomedes_rules::{ContentFormat, RenderMode};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeBy, Every, units};
+use super::{ChangeBy, Every, declaration::Declaration, units};
 
 /// The HTTP versions to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -116,18 +117,31 @@ pub fn yaml_text(text: &str) -> Result<serde_json::Value, std::convert::Infallib
     Ok(text.into())
 }
 
+fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 macro_rules! options {
-    ($(#[$about:meta])* $group:ident { $($(#[$attr:meta])* $name:ident: $type:ty $([since $since:literal])?,)* }) => {
+    ($(#[$about:meta])* $group:ident { $($(#[$attr:meta])* $name:ident: $type:ty
+        $([since $since:literal $(, update $update:literal $($update_help:literal)?)? $(; serve $serve_help:literal)?])?,
+    )* }) => {
         $(#[$about])*
         #[derive(Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(rename_all = "kebab-case", default)]
         pub struct $group {
-            $($(#[$attr])* pub $name: $type,)*
+            // An older node can read a job as long as the options that it does not know are unset.
+            $($(#[$attr])* #[serde(skip_serializing_if = "is_unset")] pub $name: $type,)*
         }
 
         impl $group {
-            /// The fields that travel with a job, each with the cluster version that introduced it.
-            pub const VERSIONS: &[(&str, u32)] = &[$($((stringify!($name), $since),)?)*];
+            /// The fields that travel with a job.
+            pub const DECLARATIONS: &[Declaration] = &[$($(Declaration {
+                field: stringify!($name),
+                since: $since,
+                updatable_since: [$($update)?].first().copied(),
+                update_help: [$($($update_help)?)?].first().copied(),
+                serve_help: [$($serve_help)?].first().copied(),
+            },)?)*];
         }
 
         impl MergeDefaults for $group {
@@ -167,58 +181,58 @@ options! {
     NetworkOptions {
     /// User-Agent header; its first word, up to a `/`, selects the robots.txt rules
     #[arg(long, value_name = "TEXT", help_heading = "Politeness")]
-    user_agent: Option<String> [since 1],
+    user_agent: Option<String> [since 1;
+            serve "The User-Agent header of the API's requests"],
     /// Allow a private or reserved address range, such as 127.0.0.0/8 (repeatable)
     #[arg(long, value_name = "CIDR", help_heading = "Network")]
-    allow_net: Vec<IpNet> [since 1],
+    allow_net: Vec<IpNet> [since 1, update 3
+            "Replace the allowed private or reserved address ranges (repeatable)";
+            serve "Let the HTTP API fetch from a private or reserved address range, such as 127.0.0.0/8 (repeatable)"],
     /// Also trust the certificates in this PEM file
     #[arg(long, value_name = "PEM", help_heading = "Network")]
-    ca_file: Option<PathBuf> [since 1],
+    ca_file: Option<PathBuf> [since 1;
+            serve "Let the API also trust the certificates in this PEM file"],
     /// Fetch through this proxy (http, https or socks5h URL, HOST:PORT:USER:PASSWORD, or `env` for $HTTPS_PROXY)
     #[arg(long, value_name = "URL", value_parser = crate::proxy::argument, help_heading = "Network")]
-    proxy: Option<String> [since 1],
+    proxy: Option<String> [since 1, update 3;
+            serve "Let the API fetch through this proxy, written as for `crawl`"],
     /// Resolve a host name or `*.` pattern to a fixed address (repeatable)
     #[arg(long, value_name = "NAME=ADDR", help_heading = "Network")]
-    resolve: Vec<StaticName> [since 1],
+    resolve: Vec<StaticName> [since 1;
+            serve "Let the API resolve a host name or `*.` pattern to a fixed address (repeatable)"],
     /// HTTP version [default: auto]
     #[arg(long, value_name = "VERSION", help_heading = "Network")]
     http: Option<HttpChoice> [since 1],
     /// Send requests as 0-RTT data when resuming an HTTP/3 session; they can be replayed
     #[arg(long, help_heading = "Network")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     early_data: bool [since 2],
     /// TLS versions, cipher suites, groups and ALPN: default, modern, aes128, nist or legacy
     #[arg(long, value_name = "NAME", help_heading = "Network")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     tls_profile: Option<String> [since 2],
     /// Present the certificate in this PEM file to servers that ask for one
     #[arg(long, value_name = "FILE", allow_hyphen_values = true, help_heading = "Network")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     client_cert: Option<PathBuf> [since 2],
     /// The private key of --client-cert, if it is in a separate PEM file
     #[arg(long, value_name = "FILE", allow_hyphen_values = true, help_heading = "Network")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     client_key: Option<PathBuf> [since 2],
     /// The PEM text of a client certificate and key, for job files and the API; used if --client-cert is not given
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, help_heading = "Network")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     client_pem: Option<super::SecretPem> [since 2],
     /// Add a request header (repeatable); credentials, such as Authorization, Cookie or X-Api-Key, go only to the seeds' origins and --credentials-host
     #[arg(long, value_name = "NAME: VALUE", help_heading = "Network")]
-    header: Vec<String> [since 1],
+    header: Vec<String> [since 1, update 3
+            "Add a request header, or replace the one with this name (repeatable)"],
     /// Also send credential headers to this host, *.domain, host:port or origin (repeatable)
     #[arg(long, value_name = "HOST", help_heading = "Network")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     credentials_host: Vec<String> [since 2],
     /// Send a W3C traceparent header to crawled sites
     #[arg(long, help_heading = "Network")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     send_traceparent: bool [since 2],
     /// Add a middleware step, such as '{hosts: example.com, random-delay: 2s}' (repeatable); other keys: headers,
     /// user-agents, referer, basic-auth, bearer-token, login, cookies-file, pin-cookies, cookies, encoding, adaptive-delay, proxies, mirrors
     #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Network")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    middleware: Vec<serde_json::Value> [since 2],
+    middleware: Vec<serde_json::Value> [since 2, update 3
+            "Replace all middleware steps, such as a proxy pool or a bearer token (repeatable)"],
 
     /// DNS lookup timeout [default: 5s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Timeouts and limits")]
@@ -251,7 +265,8 @@ options! {
     /// Truncate bodies at this decoded size [default: 16MiB]
     #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Timeouts and limits")]
     #[serde(deserialize_with = "units::de::bytes")]
-    max_body: Option<u64> [since 1],
+    max_body: Option<u64> [since 1;
+            serve "Truncate the bodies of the API's pages at this decoded size; callers cannot raise it [default: 16MiB]"],
     }
 }
 
@@ -260,27 +275,23 @@ options! {
     RenderOptions {
     /// Run the pages' JavaScript in a browser [default: never]
     #[arg(long, value_name = "WHEN", help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    render: Option<RenderMode> [since 3],
+    render: Option<RenderMode> [since 3;
+            serve "When the API runs JavaScript, unless a request says so [default: auto if a browser starts on this node]"],
     /// Always render the URLs that match this regular expression (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     render_url: Vec<String> [since 3],
     /// Never render the URLs that match this regular expression, unless a rule says so (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     no_render_url: Vec<String> [since 3],
     /// Time for a page and its steps in the browser, after which it is read as it is [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Rendering")]
-    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::de::millis")]
     render_timeout: Option<u64> [since 3],
     /// Run this step on every rendered page, such as '{click: .more}' or '{sleep: 2s}' (repeatable)
     #[arg(long, value_name = "YAML", value_parser = yaml_text, help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     render_step: Vec<serde_json::Value> [since 4],
     /// Also fetch the images and fonts of rendered pages
     #[arg(long, help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     render_images: bool [since 3],
     }
 }
@@ -290,11 +301,9 @@ options! {
     BrowserOptions {
     /// The Chromium to render with, or `none` [default: chromium-headless-shell, chromium or google-chrome on PATH]
     #[arg(long, value_name = "PATH", env = "DOLOMEDES_BROWSER", help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     browser: Option<PathBuf>,
     /// Maximum browsers, each of which renders one page at a time [default: 3 per core, at most 1 per GiB of memory and 32]
     #[arg(long, value_name = "N", help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     browsers: Option<u32>,
     }
 }
@@ -307,7 +316,6 @@ options! {
     warc: bool [since 1],
     /// Also write every link that is not followed, with its reason and referrer, to OUT/skipped.jsonl
     #[arg(long, help_heading = "Files")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     skipped: bool [since 3],
     /// Start a new WARC file at this size, rounded up to whole MiB; a bare number is MiB [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = units::mebibytes, help_heading = "Files")]
@@ -315,52 +323,47 @@ options! {
     warc_size: Option<u64> [since 1],
     /// Also deliver records and items to parquet, csv, - (standard output; not for a job), clickhouse://HOST/DATABASE, postgres://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
     #[arg(long, value_name = "SPEC", help_heading = "Files")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    sink: Vec<String> [since 2],
+    sink: Vec<String> [since 2, update 3
+            "Give the job's sink for the same database or bucket a new address, credentials or batch settings (repeatable)"],
     /// Disk space for records not yet delivered to every sink; fetching pauses when it is full [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Files")]
-    #[serde(deserialize_with = "units::de::bytes", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::de::bytes")]
     spool_size: Option<u64> [since 2],
 
     /// Extract items into OUT/items.jsonl with this YAML rule file; `crawl` reloads it when it changes
     #[arg(long, value_name = "FILE", help_heading = "Extraction")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     rules: Option<PathBuf> [since 2],
     /// The text of a rule file, used if --rules is not given
     #[arg(long, value_name = "YAML", conflicts_with = "rules", help_heading = "Extraction")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     rules_text: Option<String> [since 2],
     /// Set one of the `args` of the rules (repeatable)
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Extraction")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     arg: Vec<String> [since 4],
     /// Add each page's content to its record
     #[arg(long, value_name = "FORMAT", help_heading = "Extraction")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     content: Option<ContentFormat> [since 2],
     /// Keep only the main content, without navigation; implies --content text unless a format is given
     #[arg(long, help_heading = "Extraction")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     main_content: bool [since 2],
     /// Add each page's description, author, dates, image, OpenGraph, JSON-LD and detected language to its record
     #[arg(long, help_heading = "Extraction")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     metadata: bool [since 3],
 
     /// Delay between requests to a host, such as 500ms or 2s; a bare number is milliseconds [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
     #[serde(deserialize_with = "units::de::millis")]
-    delay: Option<u64> [since 1],
+    delay: Option<u64> [since 1, update 2;
+            serve "Least delay between the API's requests to a host [default: 1s]"],
     /// Maximum concurrent requests per host [default: 1]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
-    per_host: Option<u32> [since 1],
+    per_host: Option<u32> [since 1, update 2;
+            serve "Maximum concurrent requests per host in the API's crawls and scrapes [default: 1]"],
     /// Also apply --delay and --per-host per registered domain or IP address; enforced per node and job [default: host]
     #[arg(long, value_name = "KIND", help_heading = "Politeness")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     politeness_by: Option<PolitenessBy> [since 2],
     /// Maximum concurrent requests per node [default: automatic, with at most 64 per address or proxy]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
-    concurrency: Option<u32> [since 1],
+    concurrency: Option<u32> [since 1, update 2],
     /// Ignore the rules of robots.txt, meta robots and nofollow; use only on your own sites
     #[arg(long, help_heading = "Politeness")]
     ignore_robots: bool [since 1],
@@ -370,15 +373,13 @@ options! {
     max_crawl_delay: Option<u64> [since 1],
     /// Open a host's circuit breaker after this many 403 or 429 responses in a row and a rejected probe; 0 disables it [default: 10]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     breaker_threshold: Option<u32> [since 2],
     /// Time until an open circuit breaker probes its host again [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
-    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "units::de::millis")]
     breaker_cooldown: Option<u64> [since 2],
     /// Fail a host's remaining URLs after this many rejected probes of an open circuit breaker [default: 3]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     breaker_probes: Option<u32> [since 2],
 
     /// Which links to follow, relative to the seeds [default: host]
@@ -389,7 +390,8 @@ options! {
     include: Vec<String> [since 1],
     /// Skip URLs that match this regular expression (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Scope")]
-    exclude: Vec<String> [since 1],
+    exclude: Vec<String> [since 1, update 3
+            "Also skip URLs that match this regular expression, including queued ones; cannot be undone (repeatable)"],
     /// Also follow images, style sheets, scripts and media
     #[arg(long, help_heading = "Scope")]
     assets: bool [since 1],
@@ -398,15 +400,12 @@ options! {
     no_sitemaps: bool [since 1],
     /// Also fetch the --assets, or the downloads of rules, on this host, or on *.DOMAIN (repeatable)
     #[arg(long, value_name = "HOST", help_heading = "Scope")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     assets_host: Vec<String> [since 3],
     /// Follow logout links even if the crawl has credentials
     #[arg(long, help_heading = "Scope")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     follow_logout: bool [since 3],
     /// Follow the links that match this regular expression even if they look like actions, such as `/delete`, and the crawl has credentials (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Scope")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     follow_action: Vec<String> [since 4],
     /// Keep session and tracking parameters in URLs
     #[arg(long, help_heading = "Scope")]
@@ -416,104 +415,92 @@ options! {
     sort_query: bool [since 1],
     /// Treat a site with and without www and TLS as one, and fetch its links under the seed's name
     #[arg(long, help_heading = "Scope")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     fold_twins: bool [since 4],
     /// Fetch only the first link to each path, whatever its query
     #[arg(long, help_heading = "Scope")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     ignore_query: bool [since 4],
     /// Also fetch the pages of other sites that are linked, but none of their links
     #[arg(long, help_heading = "Scope")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     external_links: bool [since 4],
     /// Follow a seed that redirects to another site, and crawl that
     #[arg(long, help_heading = "Scope")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     follow_moved_seeds: bool [since 4],
     /// Read /sitemap.xml if robots.txt lists no sitemap
     #[arg(long, help_heading = "Scope")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     try_sitemap: bool [since 4],
     /// Follow only links to this path and those below it, on every host in scope
     #[arg(long, value_name = "TEXT", help_heading = "Scope")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     below_path: Option<String> [since 4],
     /// Detect crawler traps, such as endless calendars, and stop following them [default: on]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = "Scope")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     traps: Option<Switch> [since 2],
 
     /// Keep running, and revisit each URL this long after its last visit, such as 24h; a range such as 1h..7d adapts to how often each URL changes
     #[arg(long, value_name = "DURATION", value_parser = Every::parse, help_heading = "Recrawl")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    every: Option<Every> [since 2],
+    every: Option<Every> [since 2, update 3
+            "Revisit each URL this long after its last visit, such as 24h; a range such as 1h..7d adapts to how often each URL changes"],
     /// What makes a page count as changed [default: body]
     #[arg(long, value_name = "KIND", help_heading = "Recrawl")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    change_by: Option<ChangeBy> [since 3],
+    change_by: Option<ChangeBy> [since 3, update 3],
     /// Write only the items that are new, changed or gone
     #[arg(long, help_heading = "Recrawl")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    only_changes: bool [since 3],
+    only_changes: bool [since 3, update 3],
     /// Accept the site as it is now: write the `gone` lines that are held back, and accept the empty pages and fields that the last round has reported
     #[arg(long, help_heading = "Recrawl")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    accept_gone: bool [since 4],
+    accept_gone: bool [since 4, update 4],
     /// Download every page of a recrawl, without conditional requests
     #[arg(long, help_heading = "Recrawl")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    full: bool [since 4],
+    full: bool [since 4, update 4],
     /// Trust a page's ETag and Last-Modified only this long after its last download, such as 7d [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = units::duration, help_heading = "Recrawl")]
-    #[serde(deserialize_with = "units::de::millis", skip_serializing_if = "Option::is_none")]
-    max_validator_age: Option<u64> [since 4],
+    #[serde(deserialize_with = "units::de::millis")]
+    max_validator_age: Option<u64> [since 4, update 4],
 
     /// Divide the job's hosts among this many Raft groups, so that each node stores only a part of its frontier; this costs CPU time, and a job of one host gains nothing [default: 1]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     shards: Option<u32> [since 3],
     /// Keep the job's results on this many nodes [default: 2; 1 with a single node, or if remote sinks get all the output]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    copies: Option<u32> [since 4],
+    copies: Option<u32> [since 4, update 4
+            "Keep the job's results on this many nodes, including those that it has already"],
     /// Which jobs go first when more have work than a node runs at once, from 0 (last) to 9 (first) [default: 5]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    priority: Option<u32> [since 4],
+    priority: Option<u32> [since 4, update 4],
     /// Do not share a host's delay, Retry-After and request limit with the cluster's other jobs and scrapes
     #[arg(long, help_heading = "Cluster")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    politeness_per_job: bool [since 4],
+    politeness_per_job: bool [since 4, update 4;
+            serve "Apply --delay and --per-host to each crawl alone, and only --delay to this node's scrapes, instead of to the whole cluster"],
     /// Crawl now, and again at the times of this cron expression, such as '30 6 * * MON-FRI' or @daily
     #[arg(long, value_name = "CRON", help_heading = "Cluster")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<String> [since 4],
+    schedule: Option<String> [since 4, update 4
+            "Start a round at the times of this cron expression, such as '30 6 * * MON-FRI' or @daily"],
     /// The time zone of --schedule, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE", help_heading = "Cluster")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timezone: Option<String> [since 4],
+    timezone: Option<String> [since 4, update 4],
     /// Delete the job with its results this long after it has ended, such as 30d [default: never]
     #[arg(long, value_name = "DURATION", help_heading = "Cluster")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expire_after: Option<String> [since 4],
+    expire_after: Option<String> [since 4, update 4
+            "Delete the job with its results this long after it has ended, or from now if it has already, such as 30d";
+            serve "Delete the API's crawls and batches this long after they have ended, such as 24h [default: never]"],
 
     /// Stop after this many pages; redirects do not count
     #[arg(long, value_name = "N", help_heading = "Budgets")]
-    max_pages: Option<u64> [since 1],
+    max_pages: Option<u64> [since 1, update 2
+            "Stop after this many pages, including those already fetched in this round"],
     /// Maximum link depth from a seed
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_depth: Option<u32> [since 1],
     /// Stop after this total size of decoded bodies, such as 10GiB
     #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Budgets")]
     #[serde(deserialize_with = "units::de::bytes")]
-    max_bytes: Option<u64> [since 1],
+    max_bytes: Option<u64> [since 1, update 2],
     /// Maximum pages per host
     #[arg(long, value_name = "N", help_heading = "Budgets")]
-    max_pages_per_host: Option<u64> [since 1],
+    max_pages_per_host: Option<u64> [since 1, update 2],
     /// Maximum total size of decoded bodies per host
     #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Budgets")]
     #[serde(deserialize_with = "units::de::bytes")]
-    max_bytes_per_host: Option<u64> [since 1],
+    max_bytes_per_host: Option<u64> [since 1, update 2],
     /// Maximum attempts per URL [default: 5]
     #[arg(long, value_name = "N", help_heading = "Budgets")]
     max_attempts: Option<u32> [since 1],
@@ -523,7 +510,6 @@ options! {
     retry_delay: Option<u64> [since 1],
     /// Also retry responses with this status, such as 403 (repeatable)
     #[arg(long, value_name = "CODE", value_delimiter = ',', help_heading = "Budgets")]
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     retry_status: Vec<u16> [since 3],
 
     /// Rendering options.
@@ -532,7 +518,6 @@ options! {
     rendering: RenderOptions,
     /// Save a PNG of each rendered page in OUT/files; implies --render-images, and --render always unless it is given
     #[arg(long, help_heading = "Rendering")]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
     screenshot: bool [since 3],
 
     /// Network options.
@@ -557,7 +542,6 @@ options! {
     out: Option<PathBuf>,
     /// Read start URLs from a file, or from standard input with `-`: one per line or CSV, optionally gzipped
     #[arg(long, value_name = "FILE", help_heading = "Files")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     seeds: Option<PathBuf>,
     /// Delete this crawl's state and output first, and start over
     #[arg(long, help_heading = "Files")]

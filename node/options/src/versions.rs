@@ -3,20 +3,16 @@
 
 use dolomedes_rules::RuleSet;
 
-use crate::{JobOptions, NetworkOptions, RenderOptions};
-
-fn all() -> impl Iterator<Item = &'static (&'static str, u32)> {
-    JobOptions::VERSIONS.iter().chain(NetworkOptions::VERSIONS).chain(RenderOptions::VERSIONS)
-}
+use crate::declaration::Declaration;
 
 /// The newest version that added an option.
 pub fn latest() -> u32 {
-    all().map(|(_, version)| *version).fold(1, u32::max)
+    Declaration::all().map(|option| option.since).fold(1, u32::max)
 }
 
 /// The version that introduced `option`, or `None` if this release does not know it.
 pub fn of(option: &str) -> Option<u32> {
-    all().find(|(field, _)| field.replace('_', "-") == option).map(|(_, version)| *version)
+    Some(Declaration::all().find(|known| known.name() == option)?.since)
 }
 
 /// The version that introduced `option` with this `value`, and how to name it in a message.
@@ -70,6 +66,6 @@ mod tests {
                 "mark `{option}` with `[since N]`, where N is the next cluster version"
             );
         }
-        assert_eq!(all().count(), defined.len());
+        assert_eq!(Declaration::all().count(), defined.len());
     }
 }

@@ -25,8 +25,8 @@ pub const DEFAULT_HANDLER: &str = "default";
 /// Of the items of a rule without `fields`. Further names are not checked for drift.
 pub const MAX_COUNTED_FIELDS: usize = 200;
 
-/// The remark on a page that has made such a request.
-pub const READ_TWICE: &str = "a link with carried values is also followed without them, so its items come twice; give it a \
+/// The warning for a page that has made such a request.
+const READ_TWICE: &str = "a link with carried values is also followed without them, so its items come twice; give it a \
                               callback of its own, or follow only what callbacks yield (`follow_only`)";
 
 /// The function that a rule calls.
@@ -242,7 +242,7 @@ impl<'a> Evaluator<'a> {
         for asked in &answer.requests {
             let planned = asked.plan(&set.rules, Some(&call.handler))?;
             if !set.follow_only && runs_twice(set, &planned) {
-                self.document.remark.set(Some(READ_TWICE));
+                self.document.warn(READ_TWICE);
             }
             found.requests.charge(planned, self.document)?;
         }

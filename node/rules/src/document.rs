@@ -166,8 +166,6 @@ pub(super) struct Document<'a> {
     pub headers: Option<&'a Headers>,
     /// Whether the same body could give other results with other headers.
     pub depends_on_headers: Cell<bool>,
-    /// A note that reports no loss.
-    pub remark: Cell<Option<&'static str>>,
     /// See [`crate::content::sample`], and whether it will be needed.
     pub sample: OnceCell<String>,
     pub wants_sample: bool,
@@ -183,8 +181,6 @@ pub(super) struct Document<'a> {
     fragments: RefCell<HashMap<String, &'a Fragment>>,
     trees: RefCell<HashMap<usize, &'a Fragment>>,
     notes: RefCell<Vec<(Problem, String)>>,
-    /// For the user. They do not make the results incomplete.
-    pub warnings: RefCell<Vec<String>>,
     /// The day of the round.
     pub today: Option<NaiveDate>,
     /// See [`html::Parsed::forms`].
@@ -202,7 +198,6 @@ impl<'a> Document<'a> {
             page,
             headers: None,
             depends_on_headers: Cell::new(false),
-            remark: Cell::new(None),
             sample: OnceCell::new(),
             wants_sample: false,
             format: page.format(),
@@ -222,7 +217,6 @@ impl<'a> Document<'a> {
             fragments: RefCell::default(),
             trees: RefCell::default(),
             notes: RefCell::default(),
-            warnings: RefCell::default(),
             today: None,
             forms: OnceCell::new(),
         }
@@ -248,11 +242,8 @@ impl<'a> Document<'a> {
         document
     }
 
-    pub(super) fn warn(&self, warning: String) {
-        let mut warnings = self.warnings.borrow_mut();
-        if warnings.len() < MAX_NOTES && !warnings.contains(&warning) {
-            warnings.push(warning);
-        }
+    pub(super) fn warn(&self, warning: &str) {
+        self.note_as(Problem::Advice, warning);
     }
 
     pub(super) fn note(&self, note: &str) {
@@ -261,7 +252,9 @@ impl<'a> Document<'a> {
 
     pub(super) fn note_as(&self, problem: Problem, note: &str) {
         let mut notes = self.notes.borrow_mut();
-        if notes.len() < MAX_NOTES && !notes.iter().any(|(_, known)| known == note) {
+        // Each kind has its own limit, so that harmless notes cannot crowd out a loss.
+        let same_kind = notes.iter().filter(|(known, _)| *known == problem).count();
+        if same_kind < MAX_NOTES && !notes.iter().any(|(_, known)| known == note) {
             notes.push((problem, note.to_owned()));
         }
     }

@@ -79,10 +79,9 @@ pub fn extract_visit(
     document.wants_sample = wants_metadata;
     let mut results = rules.map(|rules| apply(&document, visit, rules)).unwrap_or_default();
     results.extraction.content = content.and_then(|content| content::render(&document, content));
-    results.remark = document.remark.get();
     results.metadata = wants_metadata.then(|| Metadata::of(&document));
     results.problems = document.take_notes();
-    results.extraction.notes = results.problems.iter().map(|(_, note)| note.clone()).collect();
+    results.extraction.notes = Problem::notes(&results.problems);
     if document.is_garbled()
         && let Some(part) = garbled_part(&results)
     {
@@ -284,7 +283,7 @@ impl<'a> Evaluator<'a> {
             if found.requests.drops_carried
                 && rule.follow.iter().all(|link| !link.plan.rules.contains(&rule.name))
             {
-                results.warnings.push(format!("rule `{}`: entries with different carried values lead to one page, which gets only the first; to keep them all, let this rule write its own items", rule.name));
+                document.warn(&format!("rule `{}`: entries with different carried values lead to one page, which gets only the first; to keep them all, let this rule write its own items", rule.name));
             }
             let wants_items = match rule.call {
                 Some(_) => found.requests.list.is_empty(),
@@ -306,8 +305,9 @@ impl<'a> Evaluator<'a> {
             && !has_pages
             && self.answers.is_empty()
             && let Some(page) = results.listings.iter().find(|page| page.layout.is_some())
+            && let Some(warning) = self.unread_next_page(&page.rule, &requests.list)
         {
-            results.warnings.extend(self.unread_next_page(&page.rule, &requests.list));
+            document.warn(&warning);
         }
         // A crawl with credentials requests an action only if it knows that a rule has built it.
         let is_link = |it: &Planned| it.request.is_plain() && (it.is_link || action::sign(&it.url).is_none());
@@ -315,7 +315,6 @@ impl<'a> Evaluator<'a> {
         results.extraction.follow =
             plain.into_iter().map(|it| Follow { url: it.url, priority: it.priority }).collect();
         results.requests = built;
-        results.warnings.extend(document.warnings.take());
         // The same body may give other results on another day.
         results.depends_on_headers =
             document.depends_on_headers.get() || set.uses_today && !results.filled.is_empty();

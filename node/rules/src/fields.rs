@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::convert::{Conversion, Type};
-use super::document::Node;
-use super::evaluate::Evaluator;
-use super::json::Json;
-use super::output::{json_size, string_size};
-use super::rule::{Field, Source};
-use super::select::{Flow, Visit, visit_all};
-use super::template::{Template, Variables};
-use super::values::{CONVERSION_STEPS, Reader};
-use super::{Data, FieldError};
+use super::{
+    Data, FieldError,
+    convert::{Conversion, Type},
+    document::Node,
+    evaluate::Evaluator,
+    json::Json,
+    output::{json_size, string_size},
+    rule::{Field, Source},
+    select::{Flow, Visit, visit_all},
+    template::{Template, Variables},
+    values::{CONVERSION_STEPS, Reader},
+};
 
 /// Output bytes for the punctuation around a value and a name.
 const VALUE_OVERHEAD: usize = 4;
@@ -138,7 +140,7 @@ impl<'a> Evaluator<'a> {
             kind if field.then.is_some() => {
                 let is_word = |text: &str| !text.is_empty() && !text.contains(['/', '?']);
                 if kind == Some(Type::Url) && value.as_str().is_some_and(is_word) {
-                    self.document.warn(format!("field `{}`: {THEN_MAKES_URL}", field.path));
+                    self.document.warn(&format!("field `{}`: {THEN_MAKES_URL}", field.path));
                 }
                 Conversion { format: None, ..field.conversion }.apply(value, self.document)
             }

@@ -44,7 +44,7 @@ mod yaml;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Answer, Asked, Call, DEFAULT_HANDLER, MAX_COUNTED_FIELDS, Object, READ_TWICE};
+pub use call::{Answer, Asked, Call, DEFAULT_HANDLER, MAX_COUNTED_FIELDS, Object};
 pub use chrono::NaiveDate;
 pub use content::{Content, ContentFormat, cleaned, filter};
 pub use document::Page;
@@ -60,13 +60,14 @@ pub use listing::{Ending, Layout, ListingPage};
 pub use metadata::Metadata;
 pub use output::{Data, Extraction, FieldError, Follow, Item, Problem, Results, RuleCounts, UNDECODABLE};
 pub use render::{RenderMode, Rendering, Step, append_reply};
-pub use request::form::{CssSelector, Form};
-pub use request::{Download, Planned, Request, RequestRecord};
+pub use request::{
+    Download, Planned, Request, RequestRecord,
+    form::{CssSelector, Form},
+};
 pub use rule::{EXTRACTION_THREAD, RuleSet, STACK_BYTES};
 pub use select::Headers;
 pub use types::{FieldType, ItemTypes, ValueType};
-pub use yaml::MAX_FILE;
-pub use yaml::RuleError;
+pub use yaml::{MAX_FILE, RuleError};
 
 /// The JSON Schema of a rule file.
 pub const SCHEMA: &str = include_str!("../../../docs/rules.schema.json");

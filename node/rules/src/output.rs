@@ -24,7 +24,7 @@ pub struct Results {
     pub repeats: Option<String>,
     /// If it was asked for.
     pub metadata: Option<Metadata>,
-    /// The notes of `extraction`, each with its kind.
+    /// All that the user should know. The notes of `extraction` derive from this list.
     pub problems: Vec<(Problem, String)>,
     /// One for each rule that has read entries or links.
     pub listings: Vec<ListingPage>,
@@ -34,15 +34,11 @@ pub struct Results {
     pub field_names: Vec<Vec<String>>,
     /// For each of those rules, its matches that `when` has left out.
     pub left_out: Vec<u32>,
-    /// For the user. They do not make the results incomplete.
-    pub warnings: Vec<String>,
     /// Whether a rule has used the response's headers, or the day.
     pub depends_on_headers: bool,
-    /// A note on the content that reports no loss.
-    pub remark: Option<&'static str>,
 }
 
-/// What a note is about.
+/// The kind of a diagnostic of an extraction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Problem {
     /// A rule failed, or does not fit the page.
@@ -51,10 +47,32 @@ pub enum Problem {
     Document,
     /// The page is not what its rule or listing expects. Another attempt may get the right one.
     Unexpected,
-    /// The results have text that could not be decoded. Nothing is missing, so this has no note.
+    /// The results have text that could not be decoded. Nothing is missing.
     Encoding,
     /// Optional markup is invalid, as it is for every reader.
     Markup,
+    /// A field of an item has an error.
+    Field,
+    /// Items may be missing for a reason that the caller reports, such as a body that was cut.
+    Partial,
+    /// A rule probably does not do what its author wants.
+    Advice,
+    /// A fact about the content that is no loss.
+    Remark,
+}
+
+impl Problem {
+    /// Whether the page may have items or links that the results lack.
+    pub fn hides_content(self) -> bool {
+        matches!(self, Self::Rule | Self::Document | Self::Unexpected | Self::Partial)
+    }
+
+    /// The texts that belong in [`Extraction::notes`], and in the saved cases of `rules test`.
+    pub fn notes(problems: &[(Self, String)]) -> Vec<String> {
+        let notes =
+            problems.iter().filter(|(problem, _)| problem.hides_content() || *problem == Self::Markup);
+        notes.map(|(_, text)| text.clone()).collect()
+    }
 }
 
 /// Everything extracted from one page.

@@ -65,7 +65,7 @@ impl Keys {
     }
 
     /// The path of the initial access token.
-    pub(crate) fn operator_token(&self) -> PathBuf {
+    pub fn operator_token(&self) -> PathBuf {
         self.dir.join("operator.token")
     }
 

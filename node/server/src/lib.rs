@@ -1,4 +1,6 @@
-//! A cluster node: its startup, gRPC API, jobs, snapshots, health checks and HTTP endpoint.
+//! A cluster node: its startup, gRPC API, jobs, snapshots and health checks.
+//!
+//! Its modules are layers, listed in `tests/tests/suite/layers.rs`. None imports from a higher one.
 //!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
@@ -9,7 +11,10 @@ pub mod health;
 pub mod jobs;
 pub mod keys;
 pub mod observe;
+pub mod results;
+pub mod rpc;
 pub mod scaling;
 pub mod snapshot;
 pub mod startup;
-pub mod web;
+pub mod supervisor;
+mod timetable;

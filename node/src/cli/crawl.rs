@@ -10,7 +10,8 @@ use dolomedes_crawl::{
     crawl::{self, End, FullSummary, Watch},
 };
 use dolomedes_options::CrawlOptions;
-use dolomedes_server::web::{self, CrawlBackend, HttpArgs};
+use dolomedes_web as web;
+use dolomedes_web::{CrawlBackend, HttpArgs};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 

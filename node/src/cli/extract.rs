@@ -11,8 +11,10 @@ use std::{
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
-use dolomedes_crawl::crawl::{Document, Verdict, challenge_vendor, judge_document};
-use dolomedes_crawl::middleware::encoding::SetEncoding;
+use dolomedes_crawl::{
+    crawl::{Document, Verdict, challenge_vendor, has_html_end, judge_document},
+    middleware::encoding::SetEncoding,
+};
 use dolomedes_document::scan::ContentType;
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Health, Input, Pending, RuleVersion};
@@ -201,8 +203,8 @@ impl Run {
             request: request.map(|request| request.to_request()).unwrap_or_default().into(),
             content_type: ContentType::of(&headers),
             headers,
+            truncated: (truncated || cut.is_some()) && !has_html_end(&body),
             body,
-            truncated: truncated || cut.is_some(),
             fetched_at: date,
         };
         self.pending.push_back((
@@ -229,8 +231,11 @@ impl Run {
             }
             output.settle_offline(&mut self.keys);
             self.out.write_all(&output.lines)?;
-            output.rest.notes.iter().for_each(|note| eprintln!("warning: {url}: {note}"));
-            self.health.count(&output.rest.counts).iter().for_each(|warning| eprintln!("warning: {warning}"));
+            output.found.problems.iter().for_each(|(_, note)| eprintln!("warning: {url}: {note}"));
+            self.health
+                .count(&output.found.extraction.counts)
+                .iter()
+                .for_each(|warning| eprintln!("warning: {warning}"));
             self.pages += 1;
             if self.reported.elapsed() >= PROGRESS_INTERVAL {
                 self.reported = Instant::now();

@@ -120,7 +120,7 @@ async fn fetch(
             }))
         };
         host = key;
-        let Step { result: exchange, verdict, dom } = single.step(&url, &Default::default()).await?;
+        let Step { result: exchange, verdict, dom } = single.step(None, &url, &Default::default()).await?;
         if let Ok(response) = &exchange {
             hsts.learn(&url, &response.headers, clock.now_ms());
         }

@@ -16,7 +16,7 @@ use dolomedes_netproto::wire::{
     Client,
     v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
 };
-use dolomedes_server::api::MAX_RESULT_BYTES;
+use dolomedes_rpc::call;
 use dolomedes_sink::sink::{CsvEncoder, CurrentItems, TableFormat};
 
 use super::{Exit, Usage};
@@ -102,15 +102,9 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
         loop {
             let read = |connection| async {
                 if is_gone {
-                    GoneItemsClient::new(connection)
-                        .max_decoding_message_size(MAX_RESULT_BYTES)
-                        .read_gone(request.clone())
-                        .await
+                    call!(connection, GoneItemsClient.read_gone(request.clone())).await
                 } else {
-                    ResultsClient::new(connection)
-                        .max_decoding_message_size(MAX_RESULT_BYTES)
-                        .read_results(request.clone())
-                        .await
+                    call!(connection, ResultsClient.read_results(request.clone())).await
                 }
             };
             let reply = client.with_members(read).await?.into_inner();

@@ -85,8 +85,7 @@ impl Server {
         };
         let relayed = async {
             let version = self.version.get().map(String::as_str);
-            dolomedes_server::web::relay(self.connect().await?, self.token.as_deref(), version, &message)
-                .await
+            dolomedes_web::relay(self.connect().await?, self.token.as_deref(), version, &message).await
         };
         match relayed.await {
             Ok(replies) => {

@@ -10,23 +10,22 @@ use anyhow::Context as _;
 use clap::Args;
 use dolomedes_netproto::peer;
 use dolomedes_options::clock::Clock;
-use dolomedes_raft::command::placement::MAX_GROUPS;
 use dolomedes_raft::{
     cluster::{ClusterNode, ClusterOptions, SecretStore, VersionError, plan::PlanRules},
-    command::placement::{self, MAX_ZONE_BYTES},
+    command::placement::{self, MAX_GROUPS, MAX_ZONE_BYTES},
     group::{GroupOptions, GroupTimeouts},
 };
 use dolomedes_server::{
     api,
     health::Monitor,
-    jobs::{Jobs, Policy, PolicyFlags},
-    keys::random,
+    jobs::{Policy, PolicyFlags},
     scaling,
     snapshot::{SnapshotStore, Snapshotter, schedule},
-    startup::{self, StartupConfig, is_address, prepare, worker},
-    web,
+    startup,
+    startup::{StartupConfig, is_address, prepare, worker},
 };
 use dolomedes_storage::rocks::RocksOptions;
+use dolomedes_web as web;
 use tokio::{
     runtime::Handle,
     signal::unix::{SignalKind, signal},
@@ -176,7 +175,7 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
     args.handlers.install().map_err(Usage)?;
     if let Some(flag) = args.api.first_set().filter(|_| !args.http.listens()) {
         return Err(Usage(anyhow::anyhow!(
-            "{flag} applies to the HTTP API; add --http-listen, or pass it to `job submit`"
+            "--{flag} applies to the HTTP API; add --http-listen, or pass it to `job submit`"
         ))
         .into());
     }
@@ -215,8 +214,8 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
         prepare(&startup, &dir).await?;
     let clock = Clock::start();
     // A restore has done so before it wrote its results.
-    if config.starts == 0 && !dolomedes_server::jobs::has_restored_results(&dir) {
-        dolomedes_server::jobs::keep_leftovers(dir.path(), clock.now_ms())
+    if config.starts == 0 && !dolomedes_server::results::has_restored_results(&dir) {
+        dolomedes_server::results::keep_leftovers(dir.path(), clock.now_ms())
             .with_context(|| format!("cannot move the old job files in `{}`", dir.path().display()))?;
     }
     let engine = RocksOptions::for_server();
@@ -241,23 +240,14 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let threads = args.raft_threads.map(usize::from);
     let node = Arc::new(ClusterNode::open_with_threads(dir, config, start, options, threads).await?);
     policy.warn_if_open();
-    let jobs = Jobs::with_policy(node.clone(), clock, policy.clone());
+    let server = api::Api::new(node.clone(), clock, policy.clone(), security.clone(), authority)?;
     let snapshotter = Snapshotter::new(node.clone());
     let monitor = Monitor::start(node.clone(), security.clone());
     let observers = dolomedes_server::observe::observe_node(&node, monitor.clone());
-    let routes = api::services(
-        node.clone(),
-        (jobs.clone(), snapshotter.clone(), monitor.clone()),
-        random()?,
-        security.clone(),
-        authority,
-        args.scaling.policy()?,
-    );
-    let routes = routes.await?;
+    let routes = server.routes(snapshotter.clone(), monitor.clone(), args.scaling.policy()?).await?;
     if let Some(http) = &http {
         let backend = web::ClusterBackend::new(routes.clone(), monitor.clone(), &security);
-        let reader = api::ResultReader::new(node.clone(), security.clone(), jobs.clone());
-        http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, &node, reader, clock)?);
+        http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, &server, clock)?);
         http.attach(if args.without_tokens { backend.without_tokens(node.dir().path())? } else { backend });
     }
     let stopping = CancellationToken::new();
@@ -274,12 +264,12 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
         node.cluster()
     );
     let registering = args.zone.map(|zone| tokio::spawn(register_zone(node.clone(), zone)));
-    let working = tokio::spawn(jobs.clone().run());
+    let working = tokio::spawn(server.clone().run_jobs());
     let every = Duration::from_millis(args.snapshot_every);
     let saving =
         place.map(|place| tokio::spawn(schedule::run(snapshotter, place, every, args.keep_snapshots)));
     let evicting = args.evict_workers_after.map(|ms| {
-        tokio::spawn(scaling::evict_workers(node.clone(), jobs.clone(), Duration::from_millis(ms)))
+        tokio::spawn(scaling::evict_workers(node.clone(), server.store.clone(), Duration::from_millis(ms)))
     });
     let ending = tokio::select! {
         _ = interrupt.recv() => Ok(Exit::Stopped(libc::SIGINT)),
@@ -299,12 +289,12 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
         });
     }
     if startup.worker && ending.is_ok() {
-        Box::pin(worker::leave(&node, &jobs)).await;
+        Box::pin(worker::leave(&node, &server.supervisor)).await;
     }
     // Leases are released first, because that needs leaders. A removed node has already lost them.
     match ending {
-        Ok(_) => jobs.stop().await,
-        Err(_) => jobs.abort(),
+        Ok(_) => server.supervisor.stop().await,
+        Err(_) => server.supervisor.abort(),
     }
     working.abort();
     drop(observers);

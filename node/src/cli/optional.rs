@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dolomedes_netproto::wire::ClientError;
-use tonic::Code;
+use dolomedes_rpc::describe::is_unknown_call;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -22,12 +22,7 @@ pub(super) async fn try_fetch<T>(
 ) -> Result<Option<T>, Failed> {
     match tokio::time::timeout(TIMEOUT, call).await {
         Ok(Ok(answer)) => return Ok(Some(answer)),
-        // Every role may make these calls, but a node that does not know one asks for the admin role.
-        Ok(Err(ClientError::Refused(status)))
-            if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-        {
-            return Ok(None);
-        }
+        Ok(Err(ClientError::Refused(status))) if is_unknown_call(&status) => return Ok(None),
         Ok(Err(error)) => eprintln!("warning: cannot check {subject}: {error}"),
         Err(_) => eprintln!("warning: cannot check {subject}: no answer"),
     }

@@ -9,6 +9,7 @@ use dolomedes_crawl::{
     crawl::explain::{self, Answer},
 };
 use dolomedes_netproto::wire::v1::{self, explain_client::ExplainClient};
+use dolomedes_rpc::call;
 
 use super::{Exit, Usage, outdated, to::To};
 
@@ -47,7 +48,7 @@ pub(super) fn run(WhyArgs { url, data_dir, out, json }: WhyArgs) -> anyhow::Resu
 
 pub(super) async fn run_for_job(JobWhyArgs { to, name, url, json }: JobWhyArgs) -> anyhow::Result<Exit> {
     let request = &v1::WhyRequest { name, url: resolve::seed(&url).map_err(Usage)?.into() };
-    let call = |connection| async move { ExplainClient::new(connection).why(request.clone()).await };
+    let call = |to| call!(to, ExplainClient.why(request.clone()));
     let reply = to.client()?.with_members(call).await.map_err(outdated::explain("job why"))?;
     let answer = serde_json::from_str(&reply.get_ref().answer);
     print(&answer.context("cannot read the cluster's answer; use the release that the cluster runs")?, json)

@@ -616,3 +616,17 @@ def test_site_failover():
     nodes[2].start()
     each_once(urls(nodes[0].client.wait_crawl(job, poll_interval=5, timeout=SITE_TIMEOUT)), pages)
     each_once(urls(nodes[2].finished(job)), pages)
+
+
+def test_ca_file_and_max_body_apply_to_scrapes_and_jobs():
+    site = Site({"/": html("<p>" + "word " * 2_000)})
+    certificate = site.encrypt()
+    url = f"https://a.test:{site.port}/"
+    serve().scrape(url, skipTlsVerification=True).refused(424, "despite `skipTlsVerification`")
+
+    server = serve("--ca-file", certificate, "--max-body", "4KiB")
+    contains(server.scrape(url).ok()["data"]["warning"], "size limit")
+    job = server.call("POST", "/v2/crawl", {"url": url}).ok()["id"]
+    server.finished(job)
+    equal([each["kind"] for each in server.get(f"/v2/crawl/{job}")["shortfalls"]], ["body_too_large"])
+    equal(server.call("PUT", "/v1/jobs/wide", {"seeds": [url], "options": {"max-body": "1MiB"}}).status, 403)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kit import Response, Server, dolomedes, temporary_directory
+from kit import Response, Site, dolomedes, temporary_directory
 from render.harness import crawl, json_lines, rule_file
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, page_number
 
@@ -23,7 +23,7 @@ def api(count, has_headers=True):
         headers = {"Link": link, "X-WP-Total": len(site.ids), "X-WP-TotalPages": pages, "Set-Cookie": "id=hunter2"}
         return replace(hits(site.ids[2 * number - 2 :][:2]), headers=headers if has_headers else {})
 
-    site = Server({"/": answer})
+    site = Site({"/": answer})
     site.ids, site.broken = list(range(count)), {}
     return site
 

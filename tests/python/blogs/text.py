@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from kit import Response, Server, dolomedes, html, json_response
+from kit import Response, Site, dolomedes, html, json_response
 from render.harness import crawl, json_lines, rule_file
 from tables.harness import Spider
 
@@ -15,7 +15,7 @@ NEWS = "/%d0%bd%d0%be%d0%b2%d0%be%d0%b5/"
 
 def mislabelled(markup):
     page = Response(markup.encode("cp1251"), "text/html; charset=utf-8", headers={"ETag": '"1"'})
-    return Server({"/": lambda request: Response(status=304) if request.headers["If-None-Match"] else page})
+    return Site({"/": lambda request: Response(status=304) if request.headers["If-None-Match"] else page})
 
 
 def test_a_wrong_header_gives_way_to_the_page():
@@ -44,7 +44,7 @@ def test_a_stray_byte_counts_only_in_the_output():
 def test_a_feed_leads_to_its_pages_and_files_and_tells_what_it_cannot():
     episodes = "".join(f"<item><link>/show</link><enclosure url='/{it}.mp3'/></item>" for it in (1, 2))
     feed = {"version": "https://jsonfeed.org/version/1.1", "items": [{"url": "/post"}, {"url": "http://["}]}
-    site = Server({"/rss": Response(f"<b>Warning</b><rss>{episodes}</rss>", "application/rss+xml"), "/json": json_response(feed)}, default=html(""))
+    site = Site({"/rss": Response(f"<b>Warning</b><rss>{episodes}</rss>", "application/rss+xml"), "/json": json_response(feed)}, default=html(""))
     assert "--assets fetches them" in crawl(site.url("/rss"), "--strict").stderr and not site.requests("/1.mp3")
     assert crawl(site.url("/rss"), "--assets").urls() == [site.url(it) for it in ("/1.mp3", "/2.mp3", "/rss", "/show")]
     (shortfall,) = crawl(site.url("/json")).record(site.url("/json"))["shortfalls"]
@@ -53,7 +53,7 @@ def test_a_feed_leads_to_its_pages_and_files_and_tells_what_it_cannot():
 
 @pytest.mark.parametrize("pattern", [NEWS, NEWS.upper(), "/новое/"])
 def test_patterns_match_a_path_in_any_spelling(pattern):
-    site = Server({"/": html(f"<h1>Home</h1><a href={NEWS}>News</a>"), NEWS: html("<h1>News</h1>")})
+    site = Site({"/": html(f"<h1>Home</h1><a href={NEWS}>News</a>"), NEWS: html("<h1>News</h1>")})
     assert crawl(site.url(), "--exclude", pattern).urls() == [site.url()]
     rules = rule_file({**HEADING, "match": {"url": pattern}})
     assert crawl(site.url(), "--include", pattern, "--rules", rules).data("post") == [{"name": "News"}]
@@ -70,13 +70,13 @@ def test_patterns_match_a_path_in_any_spelling(pattern):
 )
 def test_a_short_post_is_without_its_sidebar(layout):
     remarks = "<p>A reader of some other post wrote this remark, which is long enough to pass for running text.</p>" * 5
-    (record,) = crawl(Server({"/": html(layout.format("<p>Back on Monday.</p>", remarks))}).url(), "--main-content").records()
+    (record,) = crawl(Site({"/": html(layout.format("<p>Back on Monday.</p>", remarks))}).url(), "--main-content").records()
     assert "Back on Monday." in record.text and "remark" not in record.text
 
 
 def test_csv_counts_the_cells_that_it_alters_or_keeps_them():
     values = ["- boots\n- a net", "x" * 40_000, "plain", "-3"]
-    site = Server({"/": json_response(values)})
+    site = Site({"/": json_response(values)})
     job = crawl(site.url(), "--rules", rule_file({"name": "a", "each": {"json": "$[*]"}, "fields": {"v": {"json": "$"}}}), "--refresh")
 
     def column(name):
@@ -93,7 +93,7 @@ def test_csv_counts_the_cells_that_it_alters_or_keeps_them():
 
 
 def test_a_seed_with_nofollow_names_the_remedy():
-    url = Server({"/": html("<meta name=robots content='index, nofollow'><a href=log>Log</a>")}).url()
+    url = Site({"/": html("<meta name=robots content='index, nofollow'><a href=log>Log</a>")}).url()
     assert "--ignore-robots" in crawl(url).stderr
     assert "nofollow" not in crawl(url, "--ignore-robots").stderr
     assert "warning" not in crawl(url, "--max-depth", "0").stderr

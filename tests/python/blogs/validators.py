@@ -7,7 +7,7 @@ from email.utils import parsedate_to_datetime
 import pytest
 
 from api.harness import three_nodes
-from kit import Response, Server, dolomedes, html, wait_for
+from kit import Response, Site, dolomedes, html, wait_for
 from render.harness import LOCAL, QUICK, Crawl, Output
 
 APRIL = "Mon, 01 Apr 2024 10:00:00 GMT"
@@ -23,7 +23,7 @@ class Files(Crawl):
         self.lastmod = {}
         self.has_tags = has_tags
         self.frozen_tag = None
-        self.site = Server(dict.fromkeys(self.prices, self.answer))
+        self.site = Site(dict.fromkeys(self.prices, self.answer))
         self.site.routes["/robots.txt"] = Response(f"Sitemap: {self.site.url('/map')}")
         self.site.routes["/map"] = self.sitemap
         self.downloads = []
@@ -152,7 +152,7 @@ def test_a_session_that_ends_after_a_304_is_noticed():
             return Response(status=304)
         return html("<i id=me></i>" + "".join(f"<a href={it}></a>" for it in range(6)), "Member", {"ETag": '"1"'})
 
-    site = Server({"/in": lambda it: replace(log_in(it), headers={"Set-Cookie": "s=1"}), "/robots.txt": Response()}, default=page)
+    site = Site({"/in": lambda it: replace(log_in(it), headers={"Set-Cookie": "s=1"}), "/robots.txt": Response()}, default=page)
     login = {"url": "/in", "password": "p", "success": {"css": "#me"}}
     job = Crawl(site.url(), "--refresh", "--middleware", json.dumps({"hosts": "127.0.0.1", "login": login})).run()
     site.requests_left = 0

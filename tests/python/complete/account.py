@@ -5,7 +5,7 @@ import socket
 from dataclasses import replace
 
 from api.harness import three_nodes
-from kit import Gate, Response, Server, contains, dolomedes, html, links, wait_for, write_file
+from kit import Gate, Response, Site, contains, dolomedes, html, links, wait_for, write_file
 from render.harness import LOCAL, QUICK, Crawl, rule_file
 
 FORBIDDEN = Response(status=403)
@@ -26,7 +26,7 @@ def strictly(job, *more):
 def test_shortfalls_survive_a_crash_and_their_remedies_clear_them():
     page, gate = html("Some text"), Gate(html("Last"))
     routes = {"/large.pdf": Response(bytes(5_000), "application/pdf"), "/closed": FORBIDDEN, "/last": gate}
-    site = Server({"/": html(links(*routes, "/cut", "/broken")), "/cut": replace(page, cut_at=40), **routes})
+    site = Site({"/": html(links(*routes, "/cut", "/broken")), "/cut": replace(page, cut_at=40), **routes})
     job, small = Crawl(site.url()), ["--max-body", "2000"]
     child = job.start(*small)
     child.wait_for("three records", lambda: gate.arrivals and (job.out / "pages.jsonl").read_text().count("\n") >= 3)
@@ -47,7 +47,7 @@ def test_shortfalls_survive_a_crash_and_their_remedies_clear_them():
 
 
 def test_a_dead_host_has_its_root_cause():
-    site, down = Server({"/": html("Up")}), Server(default=Response(status=500))
+    site, down = Site({"/": html("Up")}), Site(default=Response(status=500))
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         seeds = [site.url(), site.url("/mistyped"), down.url(), f"http://127.0.0.1:{closed.getsockname()[1]}/"]
@@ -60,7 +60,7 @@ def test_a_304_confirms_the_shortfalls_of_its_body_and_clears_a_failure():
     def tagged(body):
         return lambda request: Response(status=304) if request.headers["If-None-Match"] else html(body, headers={"ETag": '"1"'})
 
-    site = Server({"/": tagged(links("/a", "/" + "x" * 5_000)), "/a": tagged("A")})
+    site = Site({"/": tagged(links("/a", "/" + "x" * 5_000)), "/a": tagged("A")})
     job = Crawl(site.url(), "--refresh")
     assert strictly(job) == {"links_dropped": 1}
     site.routes["/a"] = FORBIDDEN
@@ -72,7 +72,7 @@ def test_a_304_confirms_the_shortfalls_of_its_body_and_clears_a_failure():
 
 
 def test_a_request_that_no_page_makes_any_more_is_no_shortfall():
-    site = Server(default=FORBIDDEN, routes={"/robots.txt": Response()})
+    site = Site(default=FORBIDDEN, routes={"/robots.txt": Response()})
     rules = rule_file({"name": "page", "fields": {"file": {"css": "img", "download": True}}})
     job = Crawl(site.url(), "--rules", rules, "--refresh")
     for number in range(4):
@@ -83,7 +83,7 @@ def test_a_request_that_no_page_makes_any_more_is_no_shortfall():
 
 
 def test_a_seed_is_a_shortfall_until_it_has_existed():
-    site = Server()
+    site = Site()
     job = Crawl(site.url(), "--refresh")
     assert [strictly(job) for _ in range(3)] == [{"status_404": 1}] * 3
     site.routes["/"] = html("Here")
@@ -93,19 +93,19 @@ def test_a_seed_is_a_shortfall_until_it_has_existed():
 
 
 def test_the_shortfall_of_a_download_has_no_password():
-    site = Server({"/": html("<img src=http://user:hunter2@far.test/a.png>")})
+    site = Site({"/": html("<img src=http://user:hunter2@far.test/a.png>")})
     rules = rule_file({"name": "page", "fields": {"file": {"css": "img", "download": True}}})
     contains(Crawl(site.url(), "--rules", rules).start().finish().stdout, "download_failed", but_not=["hunter2"])
 
 
 def test_an_error_page_in_place_of_a_sitemap_is_a_shortfall():
-    site = Server(default=html("Oops"))
+    site = Site(default=html("Oops"))
     site.routes["/robots.txt"] = Response(f"Sitemap: {site.url('/sitemap.xml')}")
     assert strictly(Crawl(site.url())) == {"sitemap_unreadable": 1}
 
 
 def test_a_budget_is_no_shortfall_but_a_bad_seed_line_is():
-    site = Server(default=html(links("/a", "/b")))
+    site = Site(default=html(links("/a", "/b")))
     seeds = write_file("seeds.txt", f"{site.url()}\nhttp://[\n")
     job = Crawl("--seeds", seeds, "--max-pages", "2")
     assert strictly(job) == {"seeds_invalid": 1}
@@ -114,7 +114,7 @@ def test_a_budget_is_no_shortfall_but_a_bad_seed_line_is():
 
 
 def test_a_job_adds_up_its_nodes_and_shards():
-    site, nodes = Server({"/": html(links("/closed", "/broken")), "/closed": FORBIDDEN}), three_nodes()
+    site, nodes = Site({"/": html(links("/closed", "/broken")), "/closed": FORBIDDEN}), three_nodes()
 
     def run(*command, code=0):
         return dolomedes(*command, "--data-dir", nodes[1].data).finish(code).stdout

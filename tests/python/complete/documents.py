@@ -4,7 +4,7 @@ import io
 import re
 import zipfile
 
-from kit import Response, Server
+from kit import Response, Site
 from render.harness import crawl
 
 SENTENCE = "The pump moves water from the lower tank to the upper one, and stops when the float reaches the mark."
@@ -39,7 +39,7 @@ PROSE = "".join(put(60, 740 - 12 * n, SENTENCE) for n in range(4))
 
 
 def read(body, *options, kind="application/octet-stream"):
-    site = Server({"/": Response(body, kind)})
+    site = Site({"/": Response(body, kind)})
     return crawl(site.url(), "--content", "markdown", *options).record(site.url())
 
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import pytest
 
-from kit import Response, Server, html, links, redirect
+from kit import Response, Site, html, links, redirect
 from render.harness import Crawl, rule_file
 
 MAX_BODY = 12 << 20
@@ -77,7 +77,7 @@ def test_a_run_is_equal_or_names_the_url(seed):
         targets = [f"/{child}" for child, parent in parents.items() if parent == number]
         targets += [] if number else ["/broken", "/closed", "http://far.test/"]
         healthy[f"/{number}"] = html(f"<h1>Page {number}</h1><b>{chance.randrange(999)}</b>{links(*targets)}")
-    site = Server(dict(healthy))
+    site = Site(dict(healthy))
     rules = rule_file({"name": "page", "fields": {"name": {"css": "h1"}, "price": {"css": "b", "type": "number"}}})
     options = [site.url("/0"), "--rules", rules, "--content", "text", "--max-body", MAX_BODY, "--strict", "--json"]
     expected, named = run(Crawl(*options))

@@ -12,7 +12,7 @@ import pyarrow.fs
 from moto.server import ThreadedMotoServer
 from warcio.archiveiterator import ArchiveIterator
 
-from kit import Handler, Server, cleanup, html
+from kit import Handler, Site, cleanup, html
 from render.harness import LOCAL, Crawl
 from results.harness import ShopCluster
 from results.incidents import use_store
@@ -65,7 +65,7 @@ class FileHandler(Handler):
             self.wfile.write(piece)
 
 
-class FileSite(Server):
+class FileSite(Site):
     """A page and its file. The responses end early after `breaks` MiB each, or stall there."""
 
     def __init__(self, mib, breaks=(), is_gzipped=False, stalls=False):

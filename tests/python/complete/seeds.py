@@ -1,13 +1,13 @@
 """Links between the sites of a long seed file."""
 
-from kit import Gate, Response, Server, html, write_file
+from kit import Gate, Response, Site, html, write_file
 from render.harness import LOCAL, Crawl
 from results.harness import ShopCluster
 
 
 def sites():
     """Returns a server, a file whose last seeds are `a.test` and `b.test`, and the gate of the front page of `a.test`."""
-    site = Server({"/report": html("Report"), "/robots.txt": Response("User-agent: *\nDisallow: /x", "text/plain")})
+    site = Site({"/report": html("Report"), "/robots.txt": Response("User-agent: *\nDisallow: /x", "text/plain")})
     gate = Gate(html("".join(f"<a href={site.url('/report', host)}>Report</a>" for host in ["b.test", "c.test"])))
     site.routes["/"] = lambda request: gate(request) if request.headers["Host"].startswith("a.") else html("Home")
     seeds = [site.url("/x", "first.test")] * 5_000 + [site.url("/", "a.test"), site.url("/", "b.test")]

@@ -8,7 +8,7 @@ from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
-from kit import Response, Server, dolomedes, html, write_file
+from kit import Response, Site, dolomedes, html, write_file
 from render.harness import LOCAL, Crawl, crawl
 
 ROWS = {"name": "row", "each": {"json": "$[*]"}, "fields": {"id": {"json": "$.id", "type": "number"}}}
@@ -24,7 +24,7 @@ def paths(site):
 
 
 def test_arguments_dates_grids_and_files_make_the_first_requests():
-    site = Server(default=html(""))
+    site = Site(default=html(""))
     days = {"from": "{{ today | add_days(-1) }}", "to": "{{ today }}"}
     start = [
         {"url": site.url("/{{ args.city }}/{{ day }}"), "for": {"day": days}},
@@ -63,19 +63,19 @@ def zipped(**files):
     ids=["csv", "jsonl", "zip", "jsonp"],
 )
 def test_a_body_is_read_whatever_its_type(keys, body):
-    site = Server({"/": Response(body, "application/octet-stream")})
+    site = Site({"/": Response(body, "application/octet-stream")})
     rule = ROWS | keys | {"each": {"json": "$[?@.id]"}}
     assert crawl(site.url(), "--rules", rules(rule)).data("row") == [{"id": 1}, {"id": 2}]
 
 
 @pytest.mark.parametrize(("body", "note"), [("<p>Sign in</p>", "not CSV"), ('id,name\n1,"a\n2,b\n', "not closed")])
 def test_a_broken_table_gets_a_note(body, note):
-    site = Server({"/": Response(body)})
+    site = Site({"/": Response(body)})
     crawl(site.url(), "--rules", rules(ROWS | {"read": "csv"})).record(site.url()).has_note(note)
 
 
 def test_an_item_outlives_its_failed_request_and_a_retry_completes_it():
-    site = Server({"/": Response('[{"id": 7}]', "application/json"), "/p/7": Response(status=500)})
+    site = Site({"/": Response('[{"id": 7}]', "application/json"), "/p/7": Response(status=500)})
     listing = ROWS | {"emit": False, "follow": {"url": "/p/{{ id }}", "rule": "product", "carry": "id"}}
     product = {"name": "product", "keep-failed": True, "fields": {"id": {"carried": "id"}, "name": {"css": "title"}}}
     job = crawl(site.url(), "--rules", rules(listing, product), "--max-attempts", "1")
@@ -87,7 +87,7 @@ def test_an_item_outlives_its_failed_request_and_a_retry_completes_it():
 
 def test_downloads_are_retried_and_checked():
     attachment = {"Content-Disposition": 'attachment; filename="b.docx"'}
-    site = Server(
+    site = Site(
         {
             "/": html("<a href=a.pdf></a><a href=get.php></a><a href=login.pdf></a>"),
             "/a.pdf": Response(status=503),
@@ -106,7 +106,7 @@ def test_downloads_are_retried_and_checked():
 def test_a_form_with_large_state_is_sent_like_a_browser_does():
     state = "aB3x" * 200_000
     form = f"<form method=post action=/find enctype=multipart/form-data><input type=hidden name=state value={state}></form>"
-    site = Server({"/": html(form), "/find": html("")})
+    site = Site({"/": html(form), "/find": html("")})
     crawl(site.url(), "--rules", rules({"name": "search", "follow": {"submit": {"css": "form"}}}))
     [sent] = site.requests("/find")
     assert f'name="state"\r\n\r\n{state}\r\n--'.encode() in sent.body
@@ -141,7 +141,7 @@ SHOP = """rules:
 
 @pytest.mark.parametrize(("sale", "has_price"), [("<span>{}</span>", True), ("<del>{}</del> <ins>$1.00</ins>", False), ("<p>Was {}</p><p>Now $9.00</p>", False)])
 def test_repair_restores_what_it_can_prove(sale, has_price):
-    site = Server({f"/{n}": old_product(n) for n in range(6)})
+    site = Site({f"/{n}": old_product(n) for n in range(6)})
     urls = [site.url(f"/{n}") for n in range(6)]
     file = write_file("rules.yaml", SHOP)
     before = crawl(*urls, "--rules", file)
@@ -163,7 +163,7 @@ def test_repair_finds_the_blocks_of_a_list_again():
     def routes(template):
         return {"/1": page(template, range(3)), "/2": page(template, range(3, 6))}
 
-    site = Server(routes("<li class=row><b>{name}</b><i>{price} €</i>"))
+    site = Site(routes("<li class=row><b>{name}</b><i>{price} €</i>"))
     fields = {"name": {"css": "b"}, "price": {"css": "i", "type": "number"}}
     file = rules({"name": "row", "each": {"css": ".row"}, "fields": fields})
     before = crawl(site.url("/1"), site.url("/2"), "--rules", file)
@@ -176,7 +176,7 @@ def test_repair_finds_the_blocks_of_a_list_again():
 
 def test_examples_give_a_rule_for_a_product_and_for_a_list():
     cards = "".join(f"<li class=card><h3>{name}</h3><span class=price>{n + 10},50 €</span>" for n, name in enumerate(NAMES))
-    site = Server({"/list": html(f"<ul>{cards}</ul>"), **{f"/{n}": old_product(n) for n in range(2)}})
+    site = Site({"/list": html(f"<ul>{cards}</ul>"), **{f"/{n}": old_product(n) for n in range(2)}})
     for source, target, expected in [("/1", "/0", 1), ("/list", "/list", 6)]:
         examples = ["--example", "price=11.50", "--example", "name=Ash chair"]
         draft = dolomedes("rules", "init", site.url(source), *examples, *LOCAL).finish().stdout

@@ -4,13 +4,13 @@ import ssl
 import time
 
 from endurance.control_plane import ControlPlane
-from kit import NOT_FOUND, Node, Request, Response, Server, json_response, wait_for
+from kit import NOT_FOUND, Node, Request, Response, Site, json_response, wait_for
 
 GROUP, VERSION = "external.metrics.k8s.io", "v1beta1"
 API = f"{GROUP}/{VERSION}"
 
 
-class Adapter(Server):
+class Adapter(Site):
     def __init__(self, kubernetes: ControlPlane, nodes: list[Node]):
         self.kubernetes, self.nodes = kubernetes, nodes
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -9,7 +9,7 @@ import time
 from collections import defaultdict, deque
 from itertools import pairwise
 
-from kit import NOT_FOUND, Handler, Request, Route, Server
+from kit import NOT_FOUND, Handler, Request, Route, Site
 
 SO_TIMESTAMPNS = 35  # From Linux's <asm-generic/socket.h>.
 TIMESPEC = struct.Struct("ll")
@@ -36,7 +36,7 @@ class TimedHandler(Handler):
         super().do_GET()
 
 
-class TimedServer(Server):
+class TimedServer(Site):
     def __init__(self, name: str, delay: float, answer: Route):
         super().__init__({"/robots.txt": NOT_FOUND}, default=answer)
         self.name, self.delay = name, delay

@@ -4,7 +4,7 @@ import pytest
 
 from api.harness import three_nodes
 from harm.members import Members, login, numbered
-from kit import Response, Server, contains, html, links, output_of
+from kit import Response, Site, contains, html, links, output_of
 from render.harness import LOCAL, QUICK, Crawl, crawl
 
 UNAUTHORIZED = Response(status=401, headers={"WWW-Authenticate": "Basic realm=staff"})
@@ -33,7 +33,7 @@ def test_the_nodes_of_a_cluster_share_the_budget():
     site, nodes = Members(), three_nodes()
     target = ["--data-dir", nodes[0].data]
     seeds = [part for seed in hosts(site, 24) for part in ("--seed", seed)]
-    public = Server(default=html("Public"), address="127.0.0.2")
+    public = Site(default=html("Public"), address="127.0.0.2")
     more = ["--seed", public.url(), "--allow-net", "127.0.0.2/32", "--shards", "2"]
     output_of("job", "submit", "--name", "a", *seeds, *more, *LOCAL, *QUICK, *login("wrong"), *target, "--wait")
     assert site.logins == 3
@@ -84,7 +84,7 @@ def test_a_session_that_ends_without_a_redirect_is_renewed(for_visitors):
 
 @pytest.mark.parametrize("has_public_front", [False, True])
 def test_a_stale_basic_password_is_withheld(has_public_front):
-    site = Server({"/": html(links(*numbered("page", 30)))}, default=html("Page"))
+    site = Site({"/": html(links(*numbered("page", 30)))}, default=html("Page"))
     job = crawl(site.url().replace("//", "//reader:old@"), "--refresh")
     site.default = UNAUTHORIZED
     if not has_public_front:
@@ -100,7 +100,7 @@ def test_a_forbidden_section_does_not_stop_a_good_basic_password():
         is_allowed = "Authorization" in request.headers and not request.path.startswith("/admin/")
         return html(links(*numbered("admin", 20), *numbered("page", 5))) if is_allowed else UNAUTHORIZED
 
-    job = crawl(Server(default=show).url().replace("//", "//reader:right@"))
+    job = crawl(Site(default=show).url().replace("//", "//reader:right@"))
     assert sorted(record["status"] for record in job.records()) == [200] * 6 + [401] * 20
 
 
@@ -108,7 +108,7 @@ def test_a_basic_password_is_tried_in_another_folder_of_a_public_site():
     def show(request):
         return html("Page") if "Authorization" in request.headers and request.path.startswith("/own/") else UNAUTHORIZED
 
-    site = Server({"/": html(links(*numbered("other", 5), *numbered("own", 2))), "/robots.txt": Response("")}, default=show)
+    site = Site({"/": html(links(*numbered("other", 5), *numbered("own", 2))), "/robots.txt": Response("")}, default=show)
     job = Crawl(site.url().replace("//", "//reader:right@"))
     contains(job.start().finish(1).stderr, "--exclude")
     assert [record["status"] for record in job.records() if "/own/" in record["url"]] == [200, 200]

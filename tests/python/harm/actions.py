@@ -2,7 +2,7 @@
 
 import json
 
-from kit import Server, contains, dolomedes, html, links, redirect, write_file
+from kit import Site, contains, dolomedes, html, links, redirect, write_file
 from render.harness import ALWAYS, Crawl, app, crawl, rule_file
 
 COOKIE = ["--header", "Cookie: session=1"]
@@ -17,7 +17,7 @@ def test_links_assets_and_redirects_that_act_are_skipped_and_told():
     pages = ["/go", "/how-to-delete/", "/src/logout.c", "/report.pdf?token=9f8e7d6c5b4a", "/posts/1"]
     marked = "<a href=/posts/1 data-method=delete></a><a href=/posts/2 data-method=delete></a><a href=/x data-confirm=Sure></a>"
     front = html(links(TRASH, *pages) + marked + "<img src=/posts/3/delete>")
-    site = Server({"/": front, "/go": redirect("/run?csrf=5c1e09ab42")}, default=html("Page"))
+    site = Site({"/": front, "/go": redirect("/run?csrf=5c1e09ab42")}, default=html("Page"))
     job = Crawl(site.url(), *COOKIE, "--assets", "--skipped", "--json")
     run = job.start().finish()
     assert requested(site) == {page.partition("?")[0] for page in pages}
@@ -34,7 +34,7 @@ def test_links_assets_and_redirects_that_act_are_skipped_and_told():
 
 
 def test_a_known_action_is_skipped_once_the_crawl_has_credentials():
-    site = Server({"/": html(links(TRASH) + "<a href=/x data-confirm=Sure></a>")}, default=html("Page"))
+    site = Site({"/": html(links(TRASH) + "<a href=/x data-confirm=Sure></a>")}, default=html("Page"))
     job = crawl(site.url())
     assert "read-only" not in job.stderr
     job.run(*COOKIE, "--refresh")
@@ -44,7 +44,7 @@ def test_a_known_action_is_skipped_once_the_crawl_has_credentials():
 
 
 def test_seeds_and_built_requests_are_sent_in_every_round_but_selected_links_are_not():
-    site = Server({"/": html(links("/1/delete"))}, default=html("Page"))
+    site = Site({"/": html(links("/1/delete"))}, default=html("Page"))
     fields = {"title": {"css": "title"}}
     follow = [{"url": "/2/delete"}, {"css": "a", "rule": "other"}]
     rules = rule_file({"name": "front", "fields": fields, "follow": follow}, {"name": "other", "fields": fields})
@@ -53,7 +53,7 @@ def test_seeds_and_built_requests_are_sent_in_every_round_but_selected_links_are
 
 
 def test_a_password_in_the_rules_counts_as_a_credential():
-    site = Server({"/login": html(links(TRASH))})
+    site = Site({"/login": html(links(TRASH))})
     start = [{"url": site.url("/login"), "form": {"password": "x"}}]
     rules = [{"name": "page", "fields": {"title": {"css": "title"}}}]
     crawl("--rules", write_file("rules.yaml", json.dumps({"start": start, "rules": rules})))
@@ -63,7 +63,7 @@ def test_a_password_in_the_rules_counts_as_a_credential():
 def test_a_rendered_page_only_reads():
     script = """for (const method of ['GET', 'POST', 'PUT', 'PATCH', 'DELETE']) attempt(method, fetch('/api?nonce=1', {method}));
         attempt('override', fetch('/api', {method: 'POST', headers: {'X-HTTP-Method-Override': 'DELETE'}}))"""
-    site = Server({"/": app(script)}, default=html("Done"))
+    site = Site({"/": app(script)}, default=html("Done"))
     job = crawl(site.url(), *ALWAYS, *COOKIE)
     assert sorted(request.method for request in site.requests("/api")) == ["GET", "POST"]
     contains(job.stderr, "DELETE", "withheld")

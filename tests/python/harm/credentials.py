@@ -4,14 +4,12 @@ import base64
 import gzip
 import json
 import random
-import ssl
-import subprocess
 
 import pytest
 from warcio.archiveiterator import ArchiveIterator
 
 from harm.members import GREETING, Members, login
-from kit import Server, dolomedes, html, links, temporary_directory, write_file
+from kit import Site, dolomedes, html, links, write_file
 from render.harness import Crawl
 
 KINDS = ["seed", "header", "cookie", "basic-auth", "bearer-token", "headers", "cookies-file", "login", "form", "json"]
@@ -19,13 +17,7 @@ KINDS = ["seed", "header", "cookie", "basic-auth", "bearer-token", "headers", "c
 
 class EncryptedMembers(Members):
     def __init__(self, password):
-        folder = temporary_directory()
-        self.certificate = folder / "cert.pem"
-        command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem"
-        command += " -subj /CN=a.test -addext subjectAltName=DNS:a.test -addext basicConstraints=critical,CA:false"
-        subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
-        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.tls.load_cert_chain(self.certificate, folder / "key.pem")
+        self.certificate = self.encrypt()
         super().__init__(password=password)
 
 
@@ -56,7 +48,7 @@ def test_a_credential_reaches_only_its_site(kind, monkeypatch):
     monkeypatch.setenv("DOLOMEDES_LOG", "dolomedes=trace")
     marker = random.Random(kind).randbytes(12).hex()
     forms = [marker, base64.b64encode(f"reader:{marker}".encode()).decode()]
-    site, plain = EncryptedMembers(marker), Server(default=html("Old"))
+    site, plain = EncryptedMembers(marker), Site(default=html("Old"))
     session = {"Set-Cookie": f"session={marker}; Path=/"}
     site.routes["/"] = html(GREETING + links(plain.url("/old", "a.test")), headers=session)
     options = ["--ca-file", site.certificate, "--scope", "any", "--warc", "--skipped", "--sink", "csv"]
@@ -76,7 +68,7 @@ def test_a_credential_reaches_only_its_site(kind, monkeypatch):
 
 
 def test_a_host_that_is_named_with_http_gets_the_credentials():
-    site = Server(default=html("Page"))
+    site = Site(default=html("Page"))
     site.routes["/"] = html(links(site.url("/page", "a.test")))
     Crawl(site.url(), "--scope", "any", "--header", "X-Token: 1", "--credentials-host", "http://*.test").run()
     assert site.requests("/page")[0].headers["X-Token"] == "1"

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from api.harness import serve
-from kit import Server, contains, dolomedes, html, links, temporary_directory
+from kit import Site, contains, dolomedes, html, links, temporary_directory
 from render.harness import LOCAL, QUICK, Crawl, rule_file
 
 SINKS = ["--warc", "--sink", "parquet", "--sink", "csv"]
@@ -36,7 +36,7 @@ class UserFiles(dict):
 
 
 def small_site():
-    site = Server(default=html(links("/1", "/2")))
+    site = Site(default=html(links("/1", "/2")))
     return site.url(), "--rules", rule_file({"name": "page", "fields": {"title": {"css": "title"}}})
 
 

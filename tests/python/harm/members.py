@@ -3,13 +3,13 @@
 import json
 from urllib.parse import parse_qs
 
-from kit import NOT_FOUND, Response, Server, html, links, redirect
+from kit import NOT_FOUND, Response, Site, html, links, redirect
 
 FORM = "<form method=post><input name=user><input name=password type=password></form>"
 GREETING = "<p id=greeting>Hello</p>"
 
 
-class Members(Server):
+class Members(Site):
     """The front page is public. Visitors get 404 for /private/*, and /admin/* sends everybody to the login."""
 
     def __init__(self, *paths, password="right"):

@@ -6,11 +6,13 @@ import sys
 import threading
 import time
 from http.server import BaseHTTPRequestHandler
+from pathlib import Path
 from socketserver import ThreadingTCPServer
 from typing import Any
 from urllib.parse import urlsplit
 
-from .resources import cleanup
+from .child import Child
+from .resources import cleanup, temporary_directory
 from .routes import NOT_FOUND, Request, Route
 
 
@@ -60,7 +62,7 @@ class Site(ThreadingTCPServer):
     daemon_threads = True
     request_queue_size = 1024
     server_address: tuple[str, int]
-    tls: ssl.SSLContext | None = None  # Set it to serve HTTPS.
+    tls: ssl.SSLContext | None = None
 
     def __init__(self, routes: dict[str, Route] | None = None, address: str = "127.0.0.1", default: Route = NOT_FOUND):
         super().__init__((address, 0), Handler)
@@ -72,6 +74,16 @@ class Site(ThreadingTCPServer):
         self.closed = threading.Event()
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
         cleanup.callback(self.close)
+
+    def encrypt(self) -> Path:
+        """Serves HTTPS as `a.test`, and returns the file of its self-signed certificate."""
+        key, certificate = (temporary_directory() / name for name in ("key.pem", "cert.pem"))
+        command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a.test"
+        command += " -addext subjectAltName=DNS:a.test -addext basicConstraints=critical,CA:false"
+        Child(*command.split(), "-keyout", key, "-out", certificate).finish()
+        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.tls.load_cert_chain(certificate, key)
+        return certificate
 
     def get_request(self) -> tuple[socket.socket, Any]:
         connection, address = super().get_request()
@@ -98,6 +110,3 @@ class Site(ThreadingTCPServer):
 
     def requests(self, path: str) -> list[Request]:
         return [request for request in self.log if request.path == path]
-
-
-Server = Site

@@ -2,7 +2,7 @@
 
 import json
 
-from kit import CORS, Response, Server, dolomedes, equal, html, json_response, redirect
+from kit import CORS, Response, Site, dolomedes, equal, html, json_response, redirect
 
 from .harness import ALWAYS, TWO_BROWSERS, Crawl, app, crawl, rule_file
 
@@ -19,7 +19,7 @@ def names(result: Crawl) -> list[str]:
 
 def test_scroll_above_a_tall_footer() -> None:
     script = "new IntersectionObserver(([it]) => it.isIntersecting && rows < 50 && more()).observe(end);"
-    site = Server({"/": app(MORE + script, '<p id="end">end</p><footer style="height: 1500px">Footer</footer>')})
+    site = Site({"/": app(MORE + script, '<p id="end">end</p><footer style="height: 1500px">Footer</footer>')})
     result = crawl(site.url(), "--rules", rule_file(ROWS | {"steps": [{"scroll": "end"}]}))
     equal(names(result), [str(n) for n in range(50)])
 
@@ -32,7 +32,7 @@ def test_click_waits_for_a_disabled_button() -> None:
       button.disabled = true;
       setTimeout(() => button.disabled = false, 3600);
     };"""
-    site = Server({"/": app(MORE + script, "<button>Load&nbsp; <b>more</b></button>")})
+    site = Site({"/": app(MORE + script, "<button>Load&nbsp; <b>more</b></button>")})
     steps = [{"click": "button", "text": "load more"}, {"click": ".misspelt"}]
     result = Crawl(site.url(), "--rules", rule_file(ROWS | {"steps": steps}))
     warnings = result.start().finish().stderr
@@ -52,7 +52,7 @@ def test_the_tree_and_the_forms_are_those_of_the_browser() -> None:
     chains = ["p > div", "a > a", "table > div", "div > tr > td", "p > span > ul > li"]
     fields = {chain: {"css": f"body > {chain} > b"} for chain in chains}
     fields |= {"size": {"css": "option:checked"}, "count": {"css": "input", "attr": "value"}}
-    site = Server({"/": app(script, body)})
+    site = Site({"/": app(script, body)})
     result = crawl(site.url(), *ALWAYS, "--rules", rule_file(ROWS, {"name": "page", "fields": fields}))
     equal(result.data("page"), [{chain: chain.replace(" >", "") for chain in chains} | {"size": "L", "count": "3"}])
     equal(len(names(result)), len(chains))
@@ -60,14 +60,14 @@ def test_the_tree_and_the_forms_are_those_of_the_browser() -> None:
 
 def test_links_keep_the_encoding_of_their_page() -> None:
     page = Response('<a href="/find?q=é">a</a>'.encode("cp1252"), "text/html; charset=windows-1252")
-    site = Server({"/": page})
+    site = Site({"/": page})
     equal(sorted(crawl(site.url(), *ALWAYS).urls()), [site.url(), site.url("/find?q=%E9")])
 
 
 def test_routes_are_paginated_and_explained() -> None:
     script = """const page = Number(location.hash.split('page=')[1]);
     if (page < 4) show(`<b class="row">${page}</b>`);"""
-    site = Server({"/": app(script, '<a href="#/hidden">a</a>')})
+    site = Site({"/": app(script, '<a href="#/hidden">a</a>')})
     rules = rule_file(ROWS | {"render": "always", "paginate": {"param": "page"}})
     result = crawl(site.url("/#/list?page=1"), "--rules", rules, "--exclude", "hidden")
     equal(names(result), ["1", "2", "3"])
@@ -77,13 +77,13 @@ def test_routes_are_paginated_and_explained() -> None:
 
 
 def test_a_reply_is_named_by_its_first_url() -> None:
-    site = Server({"/": app("fetch('/products')"), "/products": redirect("/v2"), "/v2": json_response(["a", "b"])})
+    site = Site({"/": app("fetch('/products')"), "/products": redirect("/v2"), "/v2": json_response(["a", "b"])})
     rule = {"name": "row", "each": {"reply": "/products", "json": "$[*]"}, "fields": {"name": {"json": "$"}}}
     equal(names(crawl(site.url(), "--rules", rule_file(rule))), ["a", "b"])
 
 
 def test_a_failing_api_makes_no_item_gone_and_can_be_retried() -> None:
-    site = Server({"/login": html("Sign in")})
+    site = Site({"/login": html("Sign in")})
     faults = {"own": Response(status=503), "other": Response(status=503, headers=CORS), "login": redirect("/login")}
     for name in [*faults, "empty"]:
         url = site.url(f"/api/{name}", "b.test" if name == "other" else None)

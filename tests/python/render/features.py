@@ -6,7 +6,7 @@ import shutil
 import struct
 from collections.abc import Callable
 
-from kit import CORS, Child, Node, Request, Response, Server, binary, dolomedes, equal, html, json_response, temporary_directory
+from kit import CORS, Child, Node, Request, Response, Site, binary, dolomedes, equal, html, json_response, temporary_directory
 
 from .harness import (
     ALWAYS, LOCAL, QUICK, SHORT_DEADLINE, TWO_BROWSERS, Crawl, Json, Output, app, crawl, javascript, json_lines,
@@ -21,13 +21,13 @@ PRODUCTS = [{"name": "Kettle", "price": 12}, {"name": "Größe L", "price": 30}]
 IMAGE = Response('<svg xmlns="http://www.w3.org/2000/svg" width="9" height="9"/>', "image/svg+xml")
 
 
-def shop() -> Server:
+def shop() -> Site:
     script = """fetch('/api/products?page=1').then(reply => reply.json()).then(({items}) => {
       document.title = 'Products';
       items.forEach(item => show(`<b class="row">${item.name}</b>`));
     });
     fetch('/api/other');"""
-    return Server(
+    return Site(
         {
             "/": app("", '<script defer src="/shop.js"></script>'),
             "/shop.js": javascript(script),
@@ -65,12 +65,12 @@ def test_record() -> None:
 
 def test_legacy_encoding() -> None:
     page = "<meta charset=windows-1252><p>Crème</p><script>document.write('Größe ' + '\\u6771')</script>"
-    site = Server({"/": Response(page.encode("cp1252"), "text/html")})
+    site = Site({"/": Response(page.encode("cp1252"), "text/html")})
     crawl(site.url(), *ALWAYS).record(site.url()).shows("Crème", "Größe 東")
 
 
 def test_readiness() -> None:
-    site = Server(
+    site = Site(
         {
             "/timer": app("setTimeout(() => show('late content'), 2000)"),
             "/far-timer": app("show('early content'); setTimeout(() => show('late content'), 600000)"),
@@ -87,7 +87,7 @@ def test_readiness() -> None:
 
 
 def test_url_patterns() -> None:
-    site = Server(default=app("show('from the script')"))
+    site = Site(default=app("show('from the script')"))
     urls = [site.url("/app/page"), site.url("/static/page")]
     for options in [["--render-url", "/app/"], ["--render", "always", "--no-render-url", "/static/"]]:
         result = crawl(*urls, *TEXT, *options)
@@ -96,7 +96,7 @@ def test_url_patterns() -> None:
 
 
 def test_render_key_of_rules() -> None:
-    site = Server(default=app("show('<b class=row>Kettle</b>')"))
+    site = Site(default=app("show('<b class=row>Kettle</b>')"))
     urls = [site.url("/matched"), site.url("/other")]
     rule = {"name": "rows", "match": {"url": "/matched"}, **ROWS}
     result = crawl(*urls, "--rules", rule_file({**rule, "render": "always"}))
@@ -114,7 +114,7 @@ def test_hash_routes() -> None:
     document.title = route;
     show(`Route ${route}. ${links}`);
     """
-    site = Server({"/": app(script)})
+    site = Site({"/": app(script)})
     result = crawl(site.url("/#/"), site.url("/#/unlinked"), *ALWAYS, *TWO_BROWSERS)
     routes = {"/": "/", "/#/guide": "/guide", "/#!legacy": "!legacy", "/#/unlinked": "/unlinked"}
     equal(result.urls(), sorted(map(site.url, routes)))
@@ -124,7 +124,7 @@ def test_hash_routes() -> None:
 
 
 def test_script_navigation() -> None:
-    site = Server(
+    site = Site(
         {
             "/": app("show('the source'); setTimeout(() => location.replace('/target'), 100)", title="Source"),
             "/target": app("show('the target')", title="Target"),
@@ -142,7 +142,7 @@ def test_reload_with_cookie() -> None:
             return app("show('the content')", title="Content")
         return app("document.cookie = 'consent=yes'; location.reload()")
 
-    site = Server({"/": page})
+    site = Site({"/": page})
     crawl(site.url(), *ALWAYS).record(site.url()).shows("the content").has(title="Content", redirect_to=None, attempt=1)
 
 
@@ -151,7 +151,7 @@ def test_failed_data_request() -> None:
         remaining = iter(failures)
         return lambda _: next(remaining, Response("the content"))
 
-    site = Server()
+    site = Site()
     data = {
         "503": failing(Response(status=503)),
         "429": failing(Response(status=429)),
@@ -175,7 +175,7 @@ def test_failed_data_request() -> None:
 
 
 def test_request_headers_and_cookies() -> None:
-    site = Server(
+    site = Site(
         {
             "/first.txt": Response("", status=302, headers={"Set-Cookie": "earlier=1; Path=/", "Location": "/page"}),
             "/page": app(
@@ -205,7 +205,7 @@ def test_shared_cache() -> None:
     body = """<link rel="stylesheet" href="/style.css">
     <script defer src="/shared.js"></script><script defer src="/no-store.js"></script>"""
     paths = ["/a", "/b", "/c"]
-    site = Server(
+    site = Site(
         {
             **dict.fromkeys(paths, app("get('/data')", body)),
             "/style.css": Response("p { color: red }", "text/css"),
@@ -223,7 +223,7 @@ def test_shared_cache() -> None:
 
 def test_request_limit() -> None:
     script = "Promise.allSettled(Array.from({length: 520}, (_, n) => get(`/data?n=${n}`))).then(() => show('settled'))"
-    site = Server({"/": app(script), "/data": Response("data")})
+    site = Site({"/": app(script), "/data": Response("data")})
     crawl(site.url(), *ALWAYS, "--render-timeout", "80s").record(site.url()).shows("settled").has(attempt=1)
     count = len(site.requests("/data"))
     assert 490 < count <= 500, f"{count} requests"
@@ -232,7 +232,7 @@ def test_request_limit() -> None:
 def test_images_fonts_and_media() -> None:
     body = """<style>@font-face { font-family: f; src: url(/font.woff2) } p { font-family: f }</style>
     <img src="/image.svg"><audio src="/sound.mp3" preload="auto"></audio>"""
-    site = Server({"/": app("show('the content')", body), "/image.svg": IMAGE})
+    site = Site({"/": app("show('the content')", body), "/image.svg": IMAGE})
     paths = ["/image.svg", "/font.woff2", "/sound.mp3"]
     crawl(site.url(), *ALWAYS).record(site.url()).shows("the content").has(notes=[])
     equal([path for path in paths if site.requests(path)], [])
@@ -241,7 +241,7 @@ def test_images_fonts_and_media() -> None:
 
 
 def test_screenshot() -> None:
-    site = Server({"/": app("show('the content')", '<img src="/image.svg">'), "/image.svg": IMAGE})
+    site = Site({"/": app("show('the content')", '<img src="/image.svg">'), "/image.svg": IMAGE})
     result = crawl(site.url(), "--screenshot", *TEXT)
     path = result.out / result.record(site.url()).shows("the content")["render"]["screenshot"]
     assert path.resolve().is_relative_to(result.out.resolve()), path
@@ -252,7 +252,7 @@ def test_screenshot() -> None:
     equal(len(site.requests("/image.svg")), 1)
 
 
-def crawl_with_steps(site: Server, steps: dict[str, Json], *options: str) -> Crawl:
+def crawl_with_steps(site: Site, steps: dict[str, Json], *options: str) -> Crawl:
     """Crawls the page /NAME with a rule NAME for each step."""
     rules = [{"name": name, "match": {"url": f"/{name}$"}, "steps": [step], **ROWS} for name, step in steps.items()]
     return crawl(
@@ -280,7 +280,7 @@ def rows(count: int) -> list[str]:
 
 def test_wait_step() -> None:
     # The worker's timer is hidden from the page, which therefore looks ready before the row exists.
-    site = Server(
+    site = Site(
         {
             "/late": app("message(new Worker('/worker.js')).then(() => show('<b class=row>Late</b>'))"),
             "/worker.js": javascript("setTimeout(() => postMessage(''), 2000)"),
@@ -292,7 +292,7 @@ def test_wait_step() -> None:
 
 
 def test_wait_step_without_match() -> None:
-    site = Server({"/never": app("show('<b class=row>Early</b>')")})
+    site = Site({"/never": app("show('<b class=row>Early</b>')")})
     result = crawl_with_steps(site, {"never": {"wait": "#absent"}}, *SHORT_DEADLINE)
     result.record(site.url("/never")).has_note("#absent").has(attempt=1, error=None)
     equal(names(result.data("never")), ["Early"])
@@ -303,7 +303,7 @@ def test_scroll_step() -> None:
     const load = () => { idle = false; more().then(left => idle = left) };
     addEventListener('scroll', () => idle && scrollY + innerHeight > document.body.scrollHeight - 200 && load());
     load();"""
-    site = Server({"/finite": growing_list(4, script), "/endless": growing_list(1000, script), "/row": row})
+    site = Site({"/finite": growing_list(4, script), "/endless": growing_list(1000, script), "/row": row})
     result = crawl_with_steps(site, {"finite": {"scroll": "end", "max": 20}, "endless": {"scroll": "end", "max": 2}})
     equal(names(result.data("finite")), rows(4))
     result.record(site.url("/finite")).has(notes=[])
@@ -317,7 +317,7 @@ def test_click_step() -> None:
         button.onclick = () => more().then(left => left || {at_end})"""
         return growing_list(batches, script, '<button id="more">More</button>')
 
-    site = Server(
+    site = Site(
         {
             "/removed": page(3, "button.remove()"),
             "/hidden": page(2, "(button.style.display = 'none')"),
@@ -363,7 +363,7 @@ def test_auto() -> None:
         "useless": app("window.counted = true", "Short"),
         "static": html("Short"),
     }
-    site = Server({f"/{name}": page for name, page in pages.items()})
+    site = Site({f"/{name}": page for name, page in pages.items()})
     urls = {name: site.url(f"/{name}", f"{name}.test") for name in pages}
     rule = {"name": "price", "match": {"url": "/field$"}, "fields": {"price": {"css": ".price", "required": True}}}
     result = crawl(*urls.values(), "--render", "auto", *TEXT, "--rules", rule_file(rule), *TWO_BROWSERS)
@@ -378,7 +378,7 @@ def test_auto() -> None:
 
 def test_auto_samples_few_pages() -> None:
     paths = [f"/article/{n}" for n in range(30)]
-    site = Server({path: app("get('/ran')", f"<h1>{path}</h1>{PROSE}") for path in paths})
+    site = Site({path: app("get('/ran')", f"<h1>{path}</h1>{PROSE}") for path in paths})
     site.routes["/ran"] = Response()
     site.routes[paths[-1]] = html(f'{PROSE}<a href="/shell">Application</a>')
     site.routes["/shell"] = app(f"show({json.dumps(PROSE)})")
@@ -396,7 +396,7 @@ def test_suggestion() -> None:
     assert "--render auto" in result.stderr, result.stderr
     result.record(shells.url()).is_not_rendered().has(title="Shell")
     equal(shells.requests("/shop.js"), [])
-    stderr = crawl(Server({"/": app("window.hydrated = true", PROSE)}).url()).stderr
+    stderr = crawl(Site({"/": app("window.hydrated = true", PROSE)}).url()).stderr
     assert "--render" not in stderr, stderr
 
 
@@ -407,7 +407,7 @@ def test_refresh() -> None:
             return Response(status=304, headers=headers)
         return app("get('/data').then(show)", headers=headers)
 
-    site = Server({"/": shell, "/data": Response("first version")})
+    site = Site({"/": shell, "/data": Response("first version")})
     result = crawl(site.url(), *ALWAYS)
     result.run("--refresh").records()[-1].has(change="unchanged")
     site.routes["/data"] = Response("second version")
@@ -487,7 +487,7 @@ def test_a_crawl_says_why_it_uses_another_browser() -> None:
     for name, script in [("chromium-headless-shell", "echo 'out of order' >&2; exit 1"), ("chromium", real)]:
         (path / name).write_text(f"#!/bin/sh\n{script}\n")
         (path / name).chmod(0o755)
-    site = Server({"/": app("show('From a script')")})
+    site = Site({"/": app("show('From a script')")})
     result = Crawl(site.url(), *ALWAYS)
     stderr = Child("env", f"PATH={path}", binary(), "crawl", *result.arguments).finish().stderr
     result.record(site.url()).shows("From a script")
@@ -499,7 +499,7 @@ def test_cluster() -> None:
     without_browser = Node("--browser", "none")
     others = [Node("--join", without_browser.address, "--browsers", "1") for _ in range(2)]
     to = without_browser.target()
-    site = Server({"/": app("show(`Home of ${location.hostname}.`)")})
+    site = Site({"/": app("show(`Home of ${location.hostname}.`)")})
     hosts = [f"host{n}.test" for n in range(9)]
     seeds = [site.url("/", host) for host in hosts]
     dolomedes("job", "submit", *to, "--name", "app", "--seed", *seeds, *LOCAL, *QUICK, *ALWAYS).finish()

@@ -4,7 +4,7 @@ import json
 import random
 from urllib.parse import parse_qsl
 
-from kit import Server, html
+from kit import Site, html
 
 from .harness import ALWAYS, crawl, rule_file
 
@@ -55,7 +55,7 @@ def form(seed):
 def test_forms_equal_those_of_the_browser():
     pages = [html(form(seed)) for seed in range(FORMS)]
     script = SCRIPT.replace("PAGES", json.dumps([page.body for page in pages]))
-    site = Server({"/oracle": html(script), **{f"/form/{n}": page for n, page in enumerate(pages)}}, default=html(""))
+    site = Site({"/oracle": html(script), **{f"/form/{n}": page for n, page in enumerate(pages)}}, default=html(""))
     expected = json.loads(crawl(site.url("/oracle"), *ALWAYS).record(site.url("/oracle"))["content"])
     rules = rule_file({"name": "form", "follow": {"submit": {"css": "form"}}})
     crawl(*(site.url(f"/form/{n}") for n in range(FORMS)), "--rules", rules)

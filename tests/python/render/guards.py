@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from kit import CORS, Child, Response, Route, Server, cleanup, equal, redirect, temporary_directory, write_file
+from kit import CORS, Child, Response, Route, Site, cleanup, equal, redirect, temporary_directory, write_file
 
 from .harness import ALWAYS, REFUSED_ADDRESS, TWO_BROWSERS, Record, app, crawl, javascript
 
@@ -23,8 +23,8 @@ BROWSERS = [name for name in ["chromium-headless-shell", "chromium"] if shutil.w
 LOOPBACK_WEBRTC = ["--allow-loopback-in-peer-connection", "--disable-features=WebRtcHideLocalIpsWithMdns,MediaRouter"]
 
 
-def listener() -> Server:
-    return Server(address=REFUSED_ADDRESS, default=Response("private", headers=CORS))
+def listener() -> Site:
+    return Site(address=REFUSED_ADDRESS, default=Response("private", headers=CORS))
 
 
 def plain_chromium(browser: str, url: str) -> Child:
@@ -43,7 +43,7 @@ def plain_chromium(browser: str, url: str) -> Child:
     )
 
 
-def http_pages(site: Server, targets: dict[str, Server]) -> dict[str, Route]:
+def http_pages(site: Site, targets: dict[str, Site]) -> dict[str, Route]:
     def frame(url: str) -> str:
         return f'<iframe src="{url}"></iframe>'
 
@@ -86,7 +86,7 @@ def http_channels() -> dict[str, HttpChannel]:
         "dedicated_worker",
         "shared_worker",
     ]
-    site = Server()
+    site = Site()
     targets = {name: listener() for name in names}
     site.routes = http_pages(site, targets)
     urls = {name: site.url(f"/{name}") for name in names}
@@ -182,7 +182,7 @@ def closed_channels(browser: str) -> ClosedChannels:
     worker = javascript(f"oninstall = event => event.waitUntil(fetch('{targets['service_worker'].url()}'))")
     # A popup hides its opener, and Chromium ignores the speculation rules of a hidden page.
     opener = app(f"{linger} open('{targets['popup'].url()}'); show('all opened')")
-    site = Server({"/": app(script, body), "/opener": opener, "/next": app(""), "/service.js": worker})
+    site = Site({"/": app(script, body), "/opener": opener, "/next": app(""), "/service.js": worker})
 
     def reached() -> set[str]:
         results = {name: target.connections for name, target in targets.items()}
@@ -250,10 +250,10 @@ def test_speculation_rules() -> None:
 
 def test_robots_txt() -> None:
     robots = Response("User-agent: *\nDisallow: /private\n")
-    other = Server({"/robots.txt": robots}, default=Response("data", headers=CORS))
+    other = Site({"/robots.txt": robots}, default=Response("data", headers=CORS))
     script = f"""attempt('own', get('/private')); attempt('redirected', get('/away'));
     attempt('public', get('/public')); attempt('other', get('{other.url("/private", "b.test")}'))"""
-    site = Server({"/": app(script), "/robots.txt": robots, "/away": redirect("/private")}, default=Response("data"))
+    site = Site({"/": app(script), "/robots.txt": robots, "/away": redirect("/private")}, default=Response("data"))
     record = crawl(site.url(), *ALWAYS).record(site.url())
     equal(site.requests("/private") + other.requests("/private"), [])
     record.shows("own failed", "redirected failed", "other failed", "public succeeded")
@@ -264,8 +264,8 @@ def test_robots_txt() -> None:
 
 
 def test_credentials() -> None:
-    site = Server(default=Response("data", headers=CORS))
-    other_port = Server(default=Response("data", headers=CORS))
+    site = Site(default=Response("data", headers=CORS))
+    other_port = Site(default=Response("data", headers=CORS))
     seed = site.url("/", "a.test")
     site.routes = {
         "/": app(
@@ -301,7 +301,7 @@ def test_credentials() -> None:
 
 
 def test_proxy() -> None:
-    site = Server()
+    site = Site()
     site.routes = {
         "/": app(
             "get('/data').then(show); hold(message(new Worker('/worker.js')).then(show))",
@@ -312,7 +312,7 @@ def test_proxy() -> None:
         "/worker.js": javascript("fetch('/worker-data').then(() => postMessage('worker finished'))"),
         "/worker-data": Response(),
     }
-    through = Server(site.routes)
+    through = Site(site.routes)
     seed = site.url("/", "a.test")
     crawl(seed, *ALWAYS, "--proxy", through.url("")).record(seed).shows("the content", "worker finished")
     equal([path for path in site.routes if not through.requests(path)], [])

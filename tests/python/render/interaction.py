@@ -2,7 +2,7 @@
 
 from itertools import count
 
-from kit import Response, Server, html, redirect
+from kit import Response, Site, html, redirect
 
 from .harness import ALWAYS, app, crawl, javascript, rule_file
 
@@ -10,7 +10,7 @@ PROSE = "<p>This text was written on the server, and is long enough to be read.<
 
 
 def run_steps(routes, *steps):
-    site = Server(routes, default=html(PROSE))
+    site = Site(routes, default=html(PROSE))
     rule = {"name": "row", "match": {"url": "/$"}, "steps": steps, "each": {"css": ".row"}}
     result = crawl(site.url(), "--content", "text", "--rules", rule_file(rule | {"fields": {"name": {"css": "b"}}}))
     return site, result, [item["name"] for item in result.data("row")]
@@ -79,7 +79,7 @@ def test_cookies_and_storage_of_scripts_reach_the_next_page():
     localStorage.token = 'guest';
     get('/api').then(show)"""
     first = Response("", status=302, headers={"Set-Cookie": "session=server; Path=/; HttpOnly", "Location": "/page"})
-    site = Server(
+    site = Site(
         {
             "/": first,
             "/page": app(script, "<a href=/next>Next</a>", headers={"Set-Cookie": "store=server; Path=/"}),
@@ -102,7 +102,7 @@ def test_page_that_asks_until_it_is_ready():
     asked = count()
     page = app(script, "<p id=out></p>")
     routes = {"/ready.txt": lambda _: Response("the result" if next(asked) > 15 else ""), "/never.txt": Response("")}
-    site = Server({"/ready": page, "/never": page, **routes})
+    site = Site({"/ready": page, "/never": page, **routes})
     crawl(site.url("/ready"), *ALWAYS).record(site.url("/ready")).shows("the result").has(notes=[])
     crawl(site.url("/never"), *ALWAYS, "--render-timeout", "4s").record(site.url("/never")).has_note("not ready")
 
@@ -111,6 +111,6 @@ def test_auto_keeps_a_value_that_replaces_a_placeholder():
     page = html(f"{PROSE}<b id=price>ask us</b><script src=/s.js></script>")
     front = html(f"{PROSE}<a href=/p1>1</a><a href=/p2>2</a><script src=/s.js></script>")
     script = javascript("if (window.price) price.textContent = 'free'")
-    site = Server({"/": front, "/p1": page, "/p2": page, "/s.js": script})
+    site = Site({"/": front, "/p1": page, "/p2": page, "/s.js": script})
     rule = {"name": "price", "match": {"url": "/p"}, "fields": {"price": {"css": "#price"}}}
     assert crawl(site.url(), "--render", "auto", "--rules", rule_file(rule)).data("price") == [{"price": "free"}] * 2

@@ -3,7 +3,7 @@
 import signal
 from collections.abc import Callable
 
-from kit import CORS, Child, Gate, Process, Response, Server, equal, html, redirect
+from kit import CORS, Child, Gate, Process, Response, Site, equal, html, redirect
 
 from .harness import ALWAYS, REFUSED_ADDRESS, SHORT_DEADLINE, TWO_BROWSERS, Crawl, app, crawl, javascript, rule_file
 
@@ -12,12 +12,12 @@ NEXT_LINK = '<a href="/next">Next</a>'
 NEXT_PAGE = app("show('next page')")
 
 
-def expect_next_page(result: Crawl, site: Server) -> None:
+def expect_next_page(result: Crawl, site: Site) -> None:
     result.record(site.url("/next")).shows("next page").has(attempt=1, error=None)
 
 
 def test_cross_site_iframe_with_worker() -> None:
-    site = Server()
+    site = Site()
     site.routes = {
         "/": app("hold(message(window).then(show))", f'<iframe src="{site.url("/frame", "b.test")}"></iframe>'),
         "/frame": app("message(new Worker('/worker.js')).then(text => parent.postMessage(text, '*'))"),
@@ -29,7 +29,7 @@ def test_cross_site_iframe_with_worker() -> None:
 
 
 def test_event_source() -> None:
-    site = Server(
+    site = Site(
         {
             "/": app("new EventSource('/events'); get('/data').then(show)"),
             "/events": Response("data: tick\n\n", "text/event-stream", endless=True),
@@ -40,7 +40,7 @@ def test_event_source() -> None:
 
 
 def test_endless_polling() -> None:
-    site = Server(
+    site = Site(
         {
             "/": app("show('the content'); let n = 0; setInterval(() => get(`/poll?n=${n++}`), 100)"),
             "/long": app("show('the content'); get('/never')"),
@@ -61,7 +61,7 @@ def test_response_that_reaches_the_script_late() -> None:
         .then(() => at < value.length ? stream.enqueue(value.slice(at, ++at)) : stream.close());
       return new Response(new ReadableStream({pull})).text();
     }).then(show)"""
-    site = Server({"/": app(script), "/data": Response("the content comes late")})
+    site = Site({"/": app(script), "/data": Response("the content comes late")})
     crawl(site.url(), *ALWAYS).record(site.url()).shows("the content comes late").has(notes=[])
 
 
@@ -70,7 +70,7 @@ def test_polling_without_a_pause_is_not_waited_for() -> None:
     const fetchAgain = () => get('/poll').then(fetchAgain);
     const request = new XMLHttpRequest();
     request.onload = () => { request.open('GET', '/poll?xhr'); request.send() };"""
-    site = Server(
+    site = Site(
         {
             "/fetch": app(script + "fetchAgain()"),
             "/xhr": app(script + "request.onload()"),
@@ -85,7 +85,7 @@ def test_polling_without_a_pause_is_not_waited_for() -> None:
 def test_navigation_while_the_dom_is_read() -> None:
     # Animation frames are not timers, so these pages look ready at about the time that they navigate.
     delays = [450, 520, 590, 660, 730]
-    site = Server({"/target": html("the target", "Target")})
+    site = Site({"/target": html("the target", "Target")})
     for delay in delays:
         site.routes[f"/{delay}"] = app(
             f"""show('source {delay}');
@@ -107,14 +107,14 @@ def test_navigation_while_the_dom_is_read() -> None:
 
 
 def test_endless_script() -> None:
-    site = Server({"/": app("show('before the loop'); for (;;);", NEXT_LINK), "/next": NEXT_PAGE})
+    site = Site({"/": app("show('before the loop'); for (;;);", NEXT_LINK), "/next": NEXT_PAGE})
     result = crawl(site.url(), *ALWAYS, *SHORT_DEADLINE, *ONE_BROWSER)
     result.record(site.url()).shows("before the loop").has_note("--render-timeout").has(attempt=1)
     expect_next_page(result, site)
 
 
 def test_alert_in_a_loop() -> None:
-    site = Server(
+    site = Site(
         {
             "/": app("show('before the loop'); for (;;) alert('again');", NEXT_LINK),
             "/next": app("alert('a'); confirm('b'); prompt('c'); onbeforeunload = () => 'd'; show('next page')"),
@@ -135,7 +135,7 @@ def signal_all(crawler: Child, wanted: Callable[[Process], bool], number: int) -
 
 def survives_signal(wanted: Callable[[Process], bool], number: int, *options: str) -> None:
     gate = Gate(Response("the content"))
-    site = Server({"/": app("get('/data').then(show)", NEXT_LINK), "/data": gate, "/next": NEXT_PAGE})
+    site = Site({"/": app("get('/data').then(show)", NEXT_LINK), "/data": gate, "/next": NEXT_PAGE})
     result = Crawl(site.url(), *ALWAYS, *ONE_BROWSER, *options)
     crawler = result.start()
     crawler.wait_for("the page's request", lambda: gate.arrivals)
@@ -162,7 +162,7 @@ def test_browser_frozen() -> None:
 def test_browser_killed_at_every_attempt() -> None:
     gates = [Gate(Response()), Gate(Response())]
     waiting = iter(gates)
-    site = Server({"/": app("get('/data')"), "/data": lambda request: next(waiting)(request)})
+    site = Site({"/": app("get('/data')"), "/data": lambda request: next(waiting)(request)})
     result = Crawl(site.url(), *ALWAYS, *ONE_BROWSER, "--max-attempts", "2")
     crawler = result.start()
     for gate in gates:
@@ -174,9 +174,9 @@ def test_browser_killed_at_every_attempt() -> None:
     crawler.expect_no_survivors()
 
 
-def crawl_with_large_body(size: int, max_body: str) -> tuple[Crawl, Server]:
+def crawl_with_large_body(size: int, max_body: str) -> tuple[Crawl, Site]:
     script = "attempt('large', fetch('/large').then(reply => reply.arrayBuffer())); get('/small').then(show)"
-    site = Server(
+    site = Site(
         {"/": app(script, NEXT_LINK), "/large": Response(b"x" * size), "/small": Response("small"), "/next": NEXT_PAGE}
     )
     return crawl(site.url(), *ALWAYS, *ONE_BROWSER, "--max-body", max_body), site
@@ -205,7 +205,7 @@ def test_aborted_navigation() -> None:
         "/stop": app("show('kept'); stop()", NEXT_LINK),
     }
     attachment = {"Content-Disposition": "attachment; filename=file"}
-    site = Server(
+    site = Site(
         {
             **pages,
             "/empty": Response("", "text/html", 204),
@@ -227,7 +227,7 @@ def resumes_after_kill(pages: int, before_kill: Callable[[Child, Gate], None]) -
     """Kills the crawler at the middle page, which loops if the gate answers `loop`."""
     gate = Gate(Response("loop"))
     paths = [f"/page/{n}" for n in range(pages)]
-    site = Server({path: app(f"show('content of {path}.')") for path in paths})
+    site = Site({path: app(f"show('content of {path}.')") for path in paths})
     middle = paths[pages // 2]
     site.routes[middle] = app(f"get('/gate').then(text => {{ while (text == 'loop'); show('content of {middle}.') }})")
     site.routes["/gate"] = gate
@@ -269,8 +269,8 @@ def test_crawler_killed_with_endless_script() -> None:
 
 
 def test_worker_or_redirect_to_refused_address() -> None:
-    refused = Server(address=REFUSED_ADDRESS, default=Response("private", headers=CORS))
-    site = Server(
+    refused = Site(address=REFUSED_ADDRESS, default=Response("private", headers=CORS))
+    site = Site(
         {
             "/": app("hold(message(new Worker('/worker.js')).then(show))"),
             "/worker.js": javascript(
@@ -298,7 +298,7 @@ def test_shadow_dom() -> None:
     """
     body = """<div id=open><p class=part>four</p><p class=part slot=a>two</p><p slot=missing>unassigned</p></div>
     <div id=closed></div>"""
-    site = Server({"/": app(script, body), "/next": NEXT_PAGE})
+    site = Site({"/": app(script, body), "/next": NEXT_PAGE})
     rules = rule_file({"name": "parts", "each": {"css": ".part"}, "fields": {"text": {"css": ":scope"}}})
     result = crawl(site.url(), *ALWAYS, "--rules", rules)
     words = ["one", "two", "three", "four", "five", "six", "seven"]
@@ -318,7 +318,7 @@ def test_list_that_recycles_rows() -> None:
     addEventListener('scroll', draw);
     draw();
     """
-    site = Server({"/": app(script, '<div id=list style="position: relative; height: 6000px"></div>')})
+    site = Site({"/": app(script, '<div id=list style="position: relative; height: 6000px"></div>')})
     rules = rule_file(
         {"name": "rows", "steps": [{"scroll": "end", "max": 20}], "fields": {"rows": {"css": ".row", "all": True}}}
     )

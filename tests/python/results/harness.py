@@ -4,7 +4,7 @@ import hashlib
 import json
 import shutil
 
-from kit import Cluster, Response, Server, html, wait_for
+from kit import Cluster, Response, Site, html, wait_for
 from render.harness import LOCAL, Output
 
 FIELDS = {"sku": {"css": "b"}, "photo": {"css": "img", "attr": "src", "type": "url", "download": True}}
@@ -38,7 +38,7 @@ class ShopCluster(Cluster):
         return wait_for(f"a problem of the kind {kind}", find)[0]["cause"]
 
 
-class Shop(Server):
+class Shop(Site):
     def __init__(self, hosts=6, pages=5):
         super().__init__({"/photo": lambda request: Response(request.query * 50, "image/png")})
         self.routes.update({f"/{number}": self.page for number in range(pages)})

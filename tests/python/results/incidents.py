@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from kit import Response, Server, dolomedes, temporary_directory, wait_for
+from kit import Response, Site, dolomedes, temporary_directory, wait_for
 from render.harness import Crawl
 from results.harness import RULES, ShopCluster, Shop, content
 
@@ -99,7 +99,7 @@ def test_one_group_is_rebuilt_from_a_survivor():
 
 @pytest.mark.parametrize(("status", "code"), [(403, "RequestTimeTooSkewed"), (400, "InvalidRegion"), (404, "NoSuchBucket")])
 def test_s3_errors_keep_their_code_and_cause(monkeypatch, status, code):
-    store = Server(default=Response(f"<Error><Code>{code}</Code><Message>The cause</Message></Error>", status=status))
+    store = Site(default=Response(f"<Error><Code>{code}</Code><Message>The cause</Message></Error>", status=status))
     use_store(monkeypatch, store.url(""))
     said = Crawl(Shop().seeds[0], "--sink", "s3://bucket/crawl").start().finish(None).stderr
     assert f"{code} (The cause)" in said
@@ -107,7 +107,7 @@ def test_s3_errors_keep_their_code_and_cause(monkeypatch, status, code):
 
 
 def test_screenshots_reach_s3(monkeypatch):
-    store = Server(default=Response("<DeleteResult/>", headers={"ETag": '"1"'}))
+    store = Site(default=Response("<DeleteResult/>", headers={"ETag": '"1"'}))
     use_store(monkeypatch, store.url(""))
     crawl = Crawl(Shop(pages=1).seeds[0], "--screenshot", "--sink", "s3://bucket/crawl").run()
     assert store.requests(f"/bucket/crawl/{crawl.records()[0]['render']['screenshot']}")

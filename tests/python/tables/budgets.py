@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from kit import NOT_FOUND, Server
+from kit import NOT_FOUND, Site
 from render.harness import LOCAL
 from results.harness import ShopCluster
 from tables.harness import HITS, PAGED, Spider, hits, page_number
@@ -17,7 +17,7 @@ LIST = {**HITS, "name": "list", "emit": False, "follow": {"url": "/{{ id }}", "r
 del LIST["key"]
 
 
-class Listing(Server):
+class Listing(Site):
     """Page N has the product N. Its cursor is new in every response."""
 
     def __init__(self):
@@ -51,7 +51,7 @@ def test_each_round_reads_a_listing_once_from_its_start(rule, budgets, flag):
 
 
 def test_a_request_with_carried_values_runs_once_and_with_new_values():
-    site = Server({"/robots.txt": NOT_FOUND}, default=lambda request: hits([int(request.path[1:])]))
+    site = Site({"/robots.txt": NOT_FOUND}, default=lambda request: hits([int(request.path[1:])]))
     fields = {"id": {"json": "$.hits[0].id", "type": "number"}, "price": {"template": "{{ carried.price }}", "type": "number"}}
     spider = Spider(site.url(), LIST, {"name": "product", "fields": fields, "key": ["id"]})
     for price, budget, requests in [(1, 3, 3), (2, 99, 9), (3, 3, 3), (4, 99, 9)]:

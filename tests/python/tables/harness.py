@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from urllib.parse import parse_qs
 
-from kit import Server, cleanup, dolomedes, free_port, json_response, temporary_directory, wait_for, watched_group, write_file
+from kit import Site, cleanup, dolomedes, free_port, json_response, temporary_directory, wait_for, watched_group, write_file
 from render.harness import Crawl, json_lines
 
 FIELDS = {"id": {"json": "$.id", "type": "number"}, "price": {"json": "$.price", "type": "number"}}
@@ -31,7 +31,7 @@ def listing(count=10, render=hits):
         number = page_number(request)
         return site.broken.get(number) or render(site.ids[2 * number - 2 : 2 * number])
 
-    site = Server({"/": answer})
+    site = Site({"/": answer})
     site.ids, site.broken = list(range(count)), {}
     return site
 

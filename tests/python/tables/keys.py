@@ -8,7 +8,7 @@ import pyarrow.parquet
 import pytest
 
 from api.harness import three_nodes
-from kit import NOT_FOUND, Response, Server, dolomedes, html, json_response
+from kit import NOT_FOUND, Response, Site, dolomedes, html, json_response
 from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, listing, prices
 
@@ -30,7 +30,7 @@ def test_moving_to_another_page_is_no_change():
 
 @pytest.mark.parametrize("by_start", [False, True])
 def test_a_replaced_url_loses_its_keys(by_start):
-    site = Server({"/1": hits([1, 2], 10), "/2": hits([1, 3], 20)})
+    site = Site({"/1": hits([1, 2], 10), "/2": hits([1, 3], 20)})
     spider = Spider(site.url(), FRONT, HITS)
     for number, table in [(1, {1: 10, 2: 10}), (2, {1: 20, 3: 20}), (1, {1: 10, 2: 10})]:
         site.routes["/"] = html(f"<a href=/{number}>data</a>")
@@ -78,7 +78,7 @@ def test_what_is_pushed_past_a_limit_is_not_gone(most, options):
 
 
 def test_a_renamed_rule_leaves_nothing_behind():
-    site = Server({"/": html("<a href=/data>data</a>"), "/data": hits([1, 2])})
+    site = Site({"/": html("<a href=/data>data</a>"), "/data": hits([1, 2])})
     spider = Spider(site.url(), FRONT, HITS)
     spider.round()
     spider.set_rules(site.url(), {**FRONT, "follow": {"css": "a", "rule": "offer"}}, {**HITS, "name": "offer"})
@@ -87,7 +87,7 @@ def test_a_renamed_rule_leaves_nothing_behind():
 
 @pytest.mark.parametrize(("path", "response"), [("/", html("Database error")), ("/1", Response("", "application/json"))])
 def test_an_error_with_status_200_does_not_empty_a_small_table(path, response):
-    site = Server({f"/{it}": json_response({"id": it, "price": 5}) for it in range(4)})
+    site = Site({f"/{it}": json_response({"id": it, "price": 5}) for it in range(4)})
     site.routes["/"] = html("".join(f"<a href={it}>product</a>" for it in site.routes))
     spider = Spider(site.url(), {**FRONT, "follow": {**FRONT["follow"], "headers": {"Accept": "*/*"}}}, DETAIL)
     assert not spider.round()
@@ -108,7 +108,7 @@ def test_a_schedule_decides_when_its_pass_ends():
 
 
 def test_the_nightly_recipe_gives_typed_files():
-    site = Server()
+    site = Site()
     spider = Spider(site.url(), HITS)
     recipe = (Path(__file__).parents[3] / "docs/cookbook.md").read_text().split("# prices.yaml\n")[1].split("```")[0]
     spider.file.write_text(recipe.replace("https://shop.example/", site.url()))

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kit import NOT_FOUND, Response, Server, html, json_response, redirect
+from kit import NOT_FOUND, Response, Site, html, json_response, redirect
 from render.harness import Crawl
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, listing, page_number
 
@@ -80,7 +80,7 @@ def test_a_renamed_next_link_deletes_nothing():
 
 @pytest.mark.parametrize("response", [NOT_FOUND, redirect("/sorry")])
 def test_a_listing_behind_an_ordinary_link_may_fail_once(response):
-    site = Server({"/": html("<a href=/a>a</a><a href=/b>b</a>"), "/a": hits([1, 2]), "/b": hits([3, 4]), "/sorry": html("Sorry")})
+    site = Site({"/": html("<a href=/a>a</a><a href=/b>b</a>"), "/a": hits([1, 2]), "/b": hits([3, 4]), "/sorry": html("Sorry")})
     spider = Spider(site.url(), HITS)
     spider.file.write_text(spider.file.read_text().replace("true", "false"))
     assert not spider.round()
@@ -101,7 +101,7 @@ def test_filtered_entries_do_not_end_a_listing(rule):
 
 
 def test_a_next_link_passes_on_a_value_that_is_also_a_field():
-    site = Server(default=lambda it: html(f"<p>{page_number(it)}</p><a href='?page={min(page_number(it) + 1, 4)}'>next</a>"))
+    site = Site(default=lambda it: html(f"<p>{page_number(it)}</p><a href='?page={min(page_number(it) + 1, 4)}'>next</a>"))
     fields = {"id": {"css": ":scope"}, "part": {"template": "{{ carried.part }}"}}
     rule = {"name": "list", "each": {"css": "p"}, "fields": fields, "follow": {"css": "a", "rule": "list", "carry": ["part"]}}
     spider = Spider({"url": site.url("/{{ part }}"), "for": {"part": ["desks"]}, "rule": "list"}, rule)
@@ -109,7 +109,7 @@ def test_a_next_link_passes_on_a_value_that_is_also_a_field():
 
 
 def test_entries_that_share_a_page_get_a_warning():
-    site = Server(default=hits([1, 2]))
+    site = Site(default=hits([1, 2]))
     entries = {**HITS, "follow": {"url": "/one", "rule": "detail", "carry": ["id"]}}
     spider = Spider(site.url(), entries, {"name": "detail", "fields": {"id": {"template": "{{ carried.id }}"}}})
     assert not spider.round() and "different carried values" in spider.stderr
@@ -128,7 +128,7 @@ def test_entries_that_share_a_page_get_a_warning():
     ],
 )
 def test_a_first_round_is_checked(change, kinds):
-    assert Spider(Server({"/": hits(range(20))}).url(), {**HITS, **change}).round() == kinds
+    assert Spider(Site({"/": hits(range(20))}).url(), {**HITS, **change}).round() == kinds
 
 
 def test_a_field_that_halves_is_reported_until_it_is_accepted():
@@ -145,7 +145,7 @@ def test_a_304_is_no_alarm():
     def tagged(page):
         return lambda it: Response(status=304) if it.headers["If-None-Match"] else replace(page, headers={"ETag": '"1"'})
 
-    site = Server({"/": tagged(html("<a href=/a>a</a><a href=/b>b</a>")), "/a": tagged(hits([1])), "/b": hits([2])})
+    site = Site({"/": tagged(html("<a href=/a>a</a><a href=/b>b</a>")), "/a": tagged(hits([1])), "/b": hits([2])})
     spider = Spider(site.url(), {"name": "front", "follow": {"css": "a", "rule": "product"}}, HITS)
     assert not spider.round() and not spider.round() and "warning" not in spider.stderr
     assert [it["status"] for it in spider.records()].count(304) == 2 and spider.table() == {1: 5, 2: 5}
@@ -153,7 +153,7 @@ def test_a_304_is_no_alarm():
 
 def test_maintenance_does_not_retire_the_target_of_a_permanent_redirect():
     routes = {"/": html("<a href=/a>a</a>"), "/a": replace(redirect("/a/"), status=301), "/a/": html("A")}
-    site = Server(routes)
+    site = Site(routes)
     job = Crawl(site.url(), "--refresh").run()
     site.routes = {"/": redirect("/sorry"), "/a": redirect("/sorry"), "/sorry": html("Sorry")}
     job.run()
@@ -179,7 +179,7 @@ def test_an_error_page_with_status_200_deletes_nothing_while_it_is_listed(error)
 
 
 def test_a_listing_that_redirects_to_a_page_that_is_read_already_deletes_nothing():
-    site = Server({f"/{it}": html(f"<ul><li><i>{it}1</i><li><i>{it}2</i></ul>") for it in "ab"} | {"/home": html("Hello")})
+    site = Site({f"/{it}": html(f"<ul><li><i>{it}1</i><li><i>{it}2</i></ul>") for it in "ab"} | {"/home": html("Hello")})
     rule = {"name": "product", "each": {"css": "li"}, "key": ["id"], "fields": {"id": {"css": "i"}, "price": {"css": "i"}}}
     spider = Spider([site.url(it) for it in ("/home", "/a", "/b")], {**rule, "follow": {"css": "a"}})
     assert not spider.round()
@@ -203,7 +203,7 @@ def test_an_error_in_the_layout_of_a_product_page_deletes_nothing(variants, more
     def page(text):
         return html(f"<header><h1>Shop</h1></header><main>{text}</main>")
 
-    site = Server({"/": html("".join(f"<a href={it}></a>" for it in range(1, 5)))})
+    site = Site({"/": html("".join(f"<a href={it}></a>" for it in range(1, 5)))})
     site.default = lambda request: page("".join(f"<p><i>{request.path}{it}</i><b>5</b></p>" for it in range(variants)))
     fields = {"id": {"css": "i"}, "price": {"css": "b"}, "name": {"css": "h1"}}
     front = {"name": "front", "follow": {"css": "a", "rule": "product"}}
@@ -216,7 +216,7 @@ def test_an_error_in_the_layout_of_a_product_page_deletes_nothing(variants, more
 
 @pytest.mark.parametrize("error", [json_response({"error": "busy"}), redirect("/sorry")])
 def test_expect_page_confirms_a_loss_only_on_a_page_that_its_rule_has_read(error):
-    site = Server({"/": html("".join(f"<a href=p{it}></a>" for it in range(4))), "/sorry": html("Sorry")})
+    site = Site({"/": html("".join(f"<a href=p{it}></a>" for it in range(4))), "/sorry": html("Sorry")})
     site.default = lambda request: html(f"<main><i>{request.path}</i><b>5</b></main>")
     product = {"name": "product", "match": {"url": "/p"}, "key": ["id"], "fields": {"id": {"css": "i"}, "price": {"css": "b"}}}
     front = {"name": "front", "match": {"url": "/$"}, "follow": {"css": "a"}}

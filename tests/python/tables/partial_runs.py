@@ -6,7 +6,7 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from kit import NOT_FOUND, Child, Gate, Server, html
+from kit import NOT_FOUND, Child, Gate, Site, html
 from render.harness import LOCAL
 from results.harness import ShopCluster
 from tables.harness import HITS, PAGED, Spider, hits, listing
@@ -21,7 +21,7 @@ UNKEYED_CURSOR = {**UNKEYED, "follow": CURSOR["follow"]}
 
 def shop():
     links = "".join(f"<a href=/{number}></a>" for number in range(20))
-    return Server({"/": html(links), **{f"/{number}": hits([number]) for number in range(20)}})
+    return Site({"/": html(links), **{f"/{number}": hits([number]) for number in range(20)}})
 
 
 def submit(cluster, start, *rules):
@@ -61,7 +61,7 @@ def test_a_resumed_crawl_blames_only_the_rules_without_any_result(edit):
 
 
 def test_a_node_does_not_blame_a_rule_whose_pages_others_have_fetched():
-    site = Server(default=lambda request: hits([int(request.path[1:])]))
+    site = Site(default=lambda request: hits([int(request.path[1:])]))
     site.routes["/robots.txt"] = html("")
     site.routes["/"] = html("".join(f"<a href={site.url(f'/{it}', f'h{it}.test')}></a>" for it in range(60)))
     cluster = ShopCluster(3)
@@ -80,7 +80,7 @@ def crash_in_a_listing(changes, *rules):
             gate(request)
         return hits([position], next=f"{position + 1}-{next(nonces) * changes}" if position < 5 else None)
 
-    site = Server({"/": answer}, default=lambda it: NOT_FOUND if it.path == "/robots.txt" else hits([7]))
+    site = Site({"/": answer}, default=lambda it: NOT_FOUND if it.path == "/robots.txt" else hits([7]))
     cluster = ShopCluster(1)
     [node] = cluster.nodes
     submit(cluster, site.url(), *rules)

@@ -3,7 +3,7 @@
 import shutil
 
 from api.sharing import ask, one_node
-from kit import Server, contains, json_response, wait_for
+from kit import Site, contains, json_response, wait_for
 from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, hits, listing
 
@@ -13,7 +13,7 @@ def test_values_and_names_stay_data():
     names = ['x"; DROP TABLE pages; --', "xmin", "é" * 40 + "1", "é" * 40 + "2"]
     fields = {name: {"json": "$.text", "trim": False} for name in names} | FIELDS
     fields |= {"tags": {"json": "$.tags[*]", "all": True, "trim": False}, "day": {"json": "$.day", "type": "date"}}
-    site = Server({"/": json_response({"hits": [{"id": 1, "text": text, "tags": [text, "NULL", "a\0"], "day": "2020-01-02"}]})})
+    site = Site({"/": json_response({"hits": [{"id": 1, "text": text, "tags": [text, "NULL", "a\0"], "day": "2020-01-02"}]})})
     assert not Spider(site.url(), {**HITS, "fields": fields}).round("--sink", database.url)
     (row,) = database.rows("SELECT *, day = '2020-01-02T00:00Z' AS is_day FROM items_product")
     assert list(row.values())[:7] == [text] * 4 + [1, None, [text, "NULL", "a\ufffd"]]
@@ -63,7 +63,7 @@ def test_a_job_with_rejected_rows_does_not_expire():
 
 
 def test_an_outage_is_bridged_and_a_repeated_batch_is_recognised():
-    database, site = Postgres(), Server({"/": hits([1, 2])})
+    database, site = Postgres(), Site({"/": hits([1, 2])})
     spider = Spider(site.url(), HITS, options=["--only-changes", "--sink", database.url])
     spider.round()
     database.stop()

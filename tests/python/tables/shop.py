@@ -14,7 +14,7 @@ from dataclasses import replace
 import pytest
 
 from api.harness import three_nodes
-from kit import NOT_FOUND, Response, Server, dolomedes, html, json_response, redirect
+from kit import NOT_FOUND, Response, Site, dolomedes, html, json_response, redirect
 from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, page_number, prices
 
@@ -36,7 +36,7 @@ class Shop:
         self.edition, self.files = 0, {}
         self.broken, self.redesign = {}, None
         self.requests_left, self.is_due = -1, threading.Event()
-        self.site = Server({"/robots.txt": NOT_FOUND, "/sorry": html("Sorry")}, default=self.answer)
+        self.site = Site({"/robots.txt": NOT_FOUND, "/sorry": html("Sorry")}, default=self.answer)
 
     def rules(self):
         start = [self.site.url(f"/c{number}", f"h{number}.test") for number in range(3)]

@@ -22,6 +22,7 @@ mod http3;
 mod job_input;
 mod jobs;
 mod kit;
+mod layers;
 mod locks;
 mod mini;
 mod open_web;

@@ -1,5 +1,5 @@
-//! Models how a node follows the jobs of one group (`dolomedes_server::jobs`). The listings, admission, the coordinators and the
-//! forwarders are real.
+//! Models how a node follows the jobs of one group (`dolomedes_server::supervisor`). The listings, admission, the decision
+//! on each run, the coordinators and the forwarders are real.
 
 use std::{
     collections::BTreeMap,
@@ -15,9 +15,12 @@ use dolomedes_raft::{
     machine::read::{Outlook, QueueInfo, State},
     shards::{forward, keep_coordinating},
 };
-use dolomedes_server::jobs::{
-    admission::{self, Phase},
-    job_of,
+use dolomedes_server::{
+    jobs::job_of,
+    supervisor::{
+        admission::{self, Phase},
+        decision::{Action, Demand, RunState, decide},
+    },
 };
 use tokio::{
     sync::Notify,
@@ -198,7 +201,7 @@ impl Poller {
                 async move { match forward(&access, group, &job, drop).await {} },
             );
         }
-        self.crawl(info, is_running && phase == Some(Phase::Admitted));
+        self.crawl(info, phase);
     }
 
     /// Starts the coordinator or forwarder of a queue if it is wanted and not running, and aborts it if it is not wanted.
@@ -210,11 +213,16 @@ impl Poller {
         }
     }
 
-    fn crawl(&mut self, queue: &QueueInfo, is_wanted: bool) {
+    fn crawl(&mut self, queue: &QueueInfo, phase: Option<Phase>) {
         self.crawlers.retain(|_, (task, _)| !task.is_finished());
-        if let Some((_, stop)) = self.crawlers.get(&queue.name) {
-            stop.fetch_or(!is_wanted, Relaxed);
-        } else if is_wanted {
+        let running = self.crawlers.get(&queue.name);
+        let state = if running.is_some() { RunState::Running } else { RunState::Delivered };
+        let demand = Demand { job: queue.state, phase, is_assigned: true, is_own: true, is_draining: false };
+        let action = decide(state, demand);
+
+        if let (Some(Action::Stop), Some((_, stop))) = (action, running) {
+            stop.store(true, Relaxed);
+        } else if action == Some(Action::Crawl) {
             let stop = Arc::new(AtomicBool::new(false));
             let crawler = Crawler {
                 shared: self.shared.clone(),

@@ -35,8 +35,8 @@ use self::{
 pub use self::{
     open::{AttachedJob, queue_rules, random_seed},
     recrawl::schedule_commands,
-    scraper::{Refusal, Scrape, Scraper},
-    single::{Single, SinglePage, Step},
+    scraper::{Refusal, Scrape, Scraper, failure_kind},
+    single::{Gate, Single, SinglePage, Step},
 };
 use crate::{
     config::{CrawlConfig, MAX_CONCURRENCY},
@@ -66,6 +66,7 @@ pub use crate::{
     links::hsts::Hsts,
     model::{
         challenge::vendor as challenge_vendor,
+        diagnostics::Diagnostics,
         error_code::{ErrorCode, NotRequested},
         job::JobDirs,
         task::{LeasedTask, MAX_HOPS, Task, TaskKind},
@@ -82,8 +83,10 @@ pub use crate::{
         s3_judge::{
             Verdict,
             document::{Document, judge as judge_document},
+            has_html_end,
         },
         s4_render::{Dom, Renderer},
+        s5_extract::outline::Outline,
     },
     status::{
         log::JobLog,

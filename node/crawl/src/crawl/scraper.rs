@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::anyhow;
 use dolomedes_document::url::host_key;
 use dolomedes_items::RuleVersion;
+use dolomedes_netproto::fetch::{FailureKind, FetchFailure};
 use dolomedes_options::{clock::Clock, redact::is_credential};
 use dolomedes_rules::{RenderMode, Request, Step};
 use http::HeaderMap;
@@ -16,6 +17,7 @@ use super::single::{Gate, Single, SinglePage};
 use crate::{
     config::{CrawlConfig, NetworkConfig},
     middleware::BoxFuture,
+    model::cause::Cause,
     politeness::shared::{Limits, Permit, SharedHosts},
     stages::{
         s2_send::request::Requester,
@@ -34,6 +36,14 @@ pub enum Refusal {
     /// By robots.txt.
     #[error("robots.txt disallows {0}")]
     Disallowed(Url),
+}
+
+/// Why the request for a scraped page, or for its robots.txt, has got no response.
+pub fn failure_kind(error: &anyhow::Error) -> Option<FailureKind> {
+    match error.downcast_ref::<FetchFailure>() {
+        Some(failure) => Some(failure.kind),
+        None => error.downcast_ref::<Cause>()?.kind,
+    }
 }
 
 /// One caller's request for a page.
@@ -132,7 +142,7 @@ impl Scraper {
         let renderer = own.as_ref().or(Some(&self.renderer));
         let single =
             Single { requester: &requester, renderer, mode, rules: rules.as_ref(), round, pause: self.delay };
-        single.fetch_through(url, request, Some(&Turns { scraper: self, deadline })).await
+        single.fetch(url, request, Some(&Turns { scraper: self, deadline })).await
     }
 
     /// The sitemaps that the robots.txt of the URL's host names.
@@ -140,11 +150,11 @@ impl Scraper {
         self.robots.of(url, &self.requester).await.verdict.sitemaps().to_vec()
     }
 
-    async fn wait_for_turn(&self, url: Url, deadline: Instant) -> anyhow::Result<Permit> {
+    async fn wait_for_turn(&self, url: Url, deadline: Instant) -> anyhow::Result<Option<Permit>> {
         let robots = self.robots.of(&url, &self.requester).await;
         if !robots.verdict.allows(&url) {
             return Err(match &robots.cause {
-                Some(cause) => anyhow!("cannot fetch {url}: {cause}"),
+                Some(cause) => anyhow!(cause.clone()).context(format!("cannot fetch {url}")),
                 None => Refusal::Disallowed(url).into(),
             });
         }
@@ -161,7 +171,7 @@ impl Scraper {
         if let Err(wait_ms) = permit.wait().await {
             return Err(Refusal::Busy(host.into_owned(), Duration::from_millis(wait_ms)).into());
         }
-        Ok(permit)
+        Ok(Some(permit))
     }
 }
 
@@ -172,7 +182,7 @@ struct Turns<'a> {
 }
 
 impl Gate for Turns<'_> {
-    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<Permit>> {
+    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<Option<Permit>>> {
         Box::pin(self.scraper.wait_for_turn(url.clone(), self.deadline))
     }
 }

@@ -1,23 +1,25 @@
-//! Fetches one page outside a crawl, by looping over the verdicts that a crawl would queue.
+//! Fetches and reads one page outside a crawl, by looping over the verdicts that a crawl would queue.
 
 use std::{
+    collections::HashSet,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use anyhow::{Context as _, bail};
-use dolomedes_document::scan::ContentType;
-use dolomedes_items::{Input, RuleVersion};
+use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion, extract};
 use dolomedes_netproto::fetch::{FetchFailure, Fetched};
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_rules::{RenderMode, Request};
+use dolomedes_rules::{Content, Problem, RenderMode, Request};
 use dolomedes_sink::record::RenderRecord;
+use http::StatusCode;
+use tokio::sync::OwnedSemaphorePermit;
 use url::Url;
 
 use crate::{
     links::hsts::Hsts,
     middleware::{BoxFuture, Call},
-    model::{challenge, error_code::ErrorCode, task::MAX_HOPS},
+    model::{challenge, diagnostics::Diagnostics, error_code::ErrorCode, shortfall, task::MAX_HOPS},
     politeness::shared::Permit,
     stages::{
         s2_send::{host_result, request::Requester},
@@ -26,6 +28,7 @@ use crate::{
             document::{self, Document},
         },
         s4_render::{Dom, Renderer, Target},
+        s5_extract::outline::Outline,
     },
 };
 
@@ -47,16 +50,16 @@ pub struct Single<'a> {
 }
 
 /// Keeps the requests for a page polite.
-pub(super) trait Gate: Sync {
-    /// May wait, or refuse the URL.
-    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<Permit>>;
+pub trait Gate: Sync {
+    /// Runs before each request, also after a redirect. May wait, or refuse the URL.
+    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<Option<Permit>>>;
 }
 
 /// One request, judged and rendered.
 pub struct Step {
     /// As it was fetched.
     pub result: Result<Fetched, FetchFailure>,
-    /// That on the response, or [`Verdict::Follow`] if a script leaves the page.
+    /// The verdict on the response, or [`Verdict::Follow`] if a script leaves the page.
     pub verdict: Verdict,
     /// If it was rendered.
     pub dom: Option<Dom>,
@@ -64,30 +67,23 @@ pub struct Step {
 
 /// The response at the end of the redirects, with any status.
 pub struct SinglePage {
+    /// The status of the response.
+    pub status: StatusCode,
     /// Its body is the DOM if it was rendered.
-    pub response: Fetched,
-    /// The same for extraction.
     pub input: Input,
     /// How it was rendered.
     pub render: Option<RenderRecord>,
     /// A PNG, if one was asked for.
     pub screenshot: Option<bytes::Bytes>,
-    /// Why content may be missing.
-    pub notes: Vec<String>,
+    /// What the stages have found so far. Each way to read the page adds to it.
+    pub diagnostics: Diagnostics,
+    /// The memory permit of a large body.
+    _room: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 impl<'a> Single<'a> {
-    /// Follows at most [`MAX_HOPS`] redirects, also those of scripts and stubs. A bot challenge is an error.
-    pub fn fetch(self, url: Url, request: Request) -> BoxFuture<'a, anyhow::Result<SinglePage>> {
-        self.fetch_through(url, request, None)
-    }
-
     /// Makes one request. It is not retried, so a partial body is a page.
-    pub async fn step(self, url: &Url, request: &Arc<Request>) -> anyhow::Result<Step> {
-        self.step_with(None, url, request).await
-    }
-
-    async fn step_with(
+    pub async fn step(
         self,
         permit: Option<Permit>,
         url: &Url,
@@ -120,7 +116,8 @@ impl<'a> Single<'a> {
         Ok(Step { result, verdict, dom })
     }
 
-    pub(super) fn fetch_through(
+    /// Follows at most [`MAX_HOPS`] redirects, also those of scripts and stubs. A bot challenge is an error.
+    pub fn fetch(
         self,
         mut url: Url,
         request: Request,
@@ -135,10 +132,10 @@ impl<'a> Single<'a> {
                 // The requester has the login, and it must not be printed. Neither call can fail on an http URL.
                 let _ = (url.set_username(""), url.set_password(None));
                 let permit = match gate {
-                    Some(gate) => Some(gate.before(&url).await?),
+                    Some(gate) => gate.before(&url).await?,
                     None => None,
                 };
-                let Step { result, mut verdict, dom } = self.step_with(permit, &url, &request).await?;
+                let Step { result, mut verdict, dom } = self.step(permit, &url, &request).await?;
                 let fetched = result.with_context(|| format!("cannot fetch {url}"))?;
                 hsts.learn(&url, &fetched.headers, clock.now_ms());
                 let Fetched { status, headers, body, .. } =
@@ -153,7 +150,7 @@ impl<'a> Single<'a> {
                 match verdict {
                     // The caller decides what an error status means.
                     Verdict::Page | Verdict::Repeat(ErrorCode::Status(_)) => {
-                        return Ok(SinglePage::new(url, request, fetched, dom, clock.now_ms()));
+                        return Ok(SinglePage::fetched(&url, &request, fetched, dom, clock.now_ms()));
                     }
                     Verdict::Follow(target) => {
                         // A refresh or a script makes a GET, as a 303 does.
@@ -177,26 +174,55 @@ impl<'a> Single<'a> {
 }
 
 impl SinglePage {
-    fn new(url: Url, request: Arc<Request>, fetched: Fetched, dom: Option<Dom>, now_ms: u64) -> Self {
-        let screenshot = dom.as_ref().and_then(|dom| dom.screenshot.clone());
-        let (response, render, notes) = match dom {
-            Some(mut dom) => {
-                for step in &dom.idle_clicks {
-                    dom.notes.push(format!("the step `{step}` has found nothing to click"));
-                }
-                (dom.response, Some(dom.record), dom.notes)
-            }
-            None => (fetched, None, Vec::new()),
-        };
-        let input = Input {
-            url,
-            request,
-            content_type: ContentType::of(&response.headers),
-            headers: response.headers.clone(),
-            truncated: response.truncated.is_some(),
-            body: response.body.clone(),
-            fetched_at: rfc3339_ms(now_ms),
-        };
-        Self { response, input, render, screenshot, notes }
+    /// A page from a file or a record.
+    pub fn stored(input: Input) -> Self {
+        let diagnostics = Diagnostics::default();
+        Self { status: StatusCode::OK, input, render: None, screenshot: None, diagnostics, _room: None }
+    }
+
+    fn fetched(url: &Url, request: &Arc<Request>, fetched: Fetched, dom: Option<Dom>, now_ms: u64) -> Self {
+        let response = dom.as_ref().map_or(&fetched, |dom| &dom.response);
+        let input = s3_judge::input_of(url, request, response, &rfc3339_ms(now_ms));
+        let mut page = Self { status: response.status, _room: response.room.clone(), ..Self::stored(input) };
+        if let Some(cut) = s3_judge::lost_end(response) {
+            let (cause, remedy) = shortfall::describe(ErrorCode::Body(cut));
+            page.diagnostics.note(format!("the page is incomplete, because {cause}; {remedy}"));
+        }
+
+        let Some(dom) = dom else { return page };
+        for note in dom.notes {
+            page.diagnostics.note(note);
+        }
+        for step in dom.idle_clicks {
+            page.diagnostics.note(format!("the step `{step}` has found nothing to click"));
+        }
+        Self { render: Some(dom.record), screenshot: dom.screenshot, ..page }
+    }
+
+    /// Applies rules as a crawl would, but fetches no files and knows only the keys in `seen`.
+    pub async fn items(&mut self, rules: &Arc<RuleVersion>, seen: &mut HashSet<u128>) -> Output {
+        let id_url = dolomedes_items::id_url(self.input.url.as_str(), &self.input.request.record());
+        let with = Comparison { id_url, ..Comparison::default() };
+        let pending = Pending::start(self.input.clone(), Some(rules.clone()), None, false, with);
+        let mut output = pending.finish().await;
+        output.settle_offline(seen);
+        self.report(output)
+    }
+
+    /// Extracts the content and the metadata. Call it on the [pool](dolomedes_items::on_pool).
+    pub fn content(&mut self, content: Option<Content>, wants_metadata: bool) -> Output {
+        self.report(extract(&self.input, None, content, wants_metadata, &Comparison::default()))
+    }
+
+    fn report(&mut self, mut output: Output) -> Output {
+        // The page has a more exact diagnostic for a body that was cut.
+        output.found.problems.retain(|(problem, _)| *problem != Problem::Partial);
+        self.diagnostics.add_problems(&output.found.problems);
+        output
+    }
+
+    /// Reads the title, and the links if they are wanted.
+    pub fn outline(&mut self, wants_links: bool) -> Outline {
+        Outline::of(&self.input, wants_links, &mut self.diagnostics)
     }
 }

@@ -21,7 +21,7 @@ pub struct Cause {
 impl Cause {
     /// A request without a response.
     pub(crate) fn of(failure: &FetchFailure) -> Self {
-        Self { kind: Some(failure.kind), text: failure.to_string() }
+        Self { kind: Some(failure.kind), text: failure.message.clone() }
     }
 
     /// A response to the request for robots.txt that cannot be used.
@@ -55,6 +55,9 @@ impl Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(kind) = self.kind {
+            write!(f, "{}: ", kind.as_str())?;
+        }
         match self.kind.map_or(Some(ROBOTS_REMEDY), remedy) {
             Some(remedy) => write!(f, "{}; {remedy}", self.text),
             None => f.write_str(&self.text),

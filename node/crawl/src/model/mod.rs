@@ -4,6 +4,7 @@ pub(crate) mod bottleneck;
 pub(crate) mod cause;
 pub(crate) mod challenge;
 pub(crate) mod contents;
+pub(crate) mod diagnostics;
 pub(crate) mod error_code;
 pub(crate) mod exchange_times;
 pub(crate) mod job;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use dolomedes_netproto::fetch::{Cut, FailureKind};
-use dolomedes_raft::command::shortfalls::{MAX_PER_VISIT, Shortfall};
+use dolomedes_raft::command::shortfalls::Shortfall;
 
 use super::{
     cause,
@@ -147,46 +147,6 @@ impl Kind {
     }
 }
 
-/// The shortfalls of one visit: the first of each kind.
-#[derive(Debug, Default)]
-pub(crate) struct Shortfalls(Vec<(Kind, String)>);
-
-impl Shortfalls {
-    pub(crate) fn add(&mut self, kind: Kind, cause: impl Into<String>) {
-        if self.0.len() < MAX_PER_VISIT && !self.has(kind) {
-            self.0.push((kind, cause.into()));
-        }
-    }
-
-    pub(crate) fn has(&self, kind: Kind) -> bool {
-        self.0.iter().any(|(known, _)| *known == kind)
-    }
-
-    /// Whether the page may have items or links that the visit has not seen.
-    pub(crate) fn hide_content(&self) -> bool {
-        self.0.iter().any(|(kind, _)| !matches!(kind, Kind::Field | Kind::Download | Kind::Encoding))
-    }
-
-    /// Adds an error with its general description, unless a stage has named a more exact cause.
-    pub(crate) fn add_error(&mut self, code: ErrorCode) {
-        if !self.0.iter().any(|(kind, _)| matches!(kind, Kind::Page(_))) {
-            self.add(Kind::Page(code), describe(code).0);
-        }
-    }
-
-    pub(crate) fn at(&self, url: &str, retryable: bool) -> Vec<Shortfall> {
-        let is_cut = self.0.iter().any(|(kind, _)| matches!(kind, Kind::Page(ErrorCode::Body(_))));
-        let mut shortfalls = Vec::new();
-        for (kind, cause) in &self.0 {
-            // Whatever else goes wrong with a cut body follows from that.
-            if !is_cut || matches!(kind, Kind::Page(_)) {
-                shortfalls.push(Shortfall { retryable, ..kind.at(url, cause) });
-            }
-        }
-        shortfalls
-    }
-}
-
 /// Whether an error is what the user has asked for, or what the site has decided.
 pub(crate) fn is_intended(code: ErrorCode) -> bool {
     matches!(
@@ -200,7 +160,7 @@ pub(crate) fn is_intended(code: ErrorCode) -> bool {
 }
 
 /// The general cause and the remedy of an error.
-fn describe(code: ErrorCode) -> (&'static str, &'static str) {
+pub(crate) fn describe(code: ErrorCode) -> (&'static str, &'static str) {
     const ASK: &str = "ask the site's owner for access, or raise --delay";
     const WAIT: &str = "wait until the site works again";
     match code {

@@ -1,5 +1,5 @@
 //! The stages of a page, in their order, and the values that several of them share. A stage imports only from earlier ones.
-//! `crawl::visit` runs all of them for a crawl, and `crawl::single` runs the second to the fourth for one page.
+//! `crawl::visit` runs all of them for a crawl, and `crawl::single` runs the second to the fifth for one page.
 
 pub(crate) mod s1_plan;
 pub(crate) mod s2_send;
@@ -10,16 +10,17 @@ pub(crate) mod s6_compare;
 pub mod s7_commit;
 
 use bytes::Bytes;
-use dolomedes_netproto::fetch::Fetched;
+use dolomedes_netproto::fetch::{Cut, Fetched};
 use dolomedes_raft::command::NewMessage;
 use dolomedes_sink::record::{OptionalKeys, PageRecord, UrlOutcome, blake3_digest};
 
 use crate::{
     links::skips::Skips,
     model::{
+        diagnostics::Diagnostics,
         error_code::{ErrorCode, NotRequested},
         large_body::StreamedBody,
-        shortfall::Shortfalls,
+        shortfall::Kind,
     },
     politeness::FetchResult,
 };
@@ -32,13 +33,11 @@ pub(crate) struct Draft {
     /// Lines of items.jsonl.
     pub items: Bytes,
     pub skips: Skips,
-    pub shortfalls: Shortfalls,
+    pub diagnostics: Diagnostics,
     /// Its error status only says that a listing has no further page.
     pub is_past_end: bool,
     /// Present if the response holds only the start of its body.
     pub streamed: Option<Box<StreamedBody>>,
-    /// Present while the visit may give up its request slot early.
-    pub deferral: Option<s6_compare::keys::Deferral>,
 }
 
 impl Draft {
@@ -48,6 +47,11 @@ impl Draft {
             Some(body) => format!("blake3:{}", body.digest().to_hex()),
             None => blake3_digest(&response.body),
         }
+    }
+
+    /// Whether the body has broken off before the end of its page.
+    pub(crate) fn ended_early(&self) -> bool {
+        self.diagnostics.has(Kind::Page(ErrorCode::Body(Cut::Incomplete)))
     }
 
     /// Whether the server says that the page does not exist.

@@ -3,10 +3,13 @@
 
 use std::borrow::Cow;
 
-use super::char_ref::{self, Context};
-use super::element::{Element, ElementSet, key};
-use super::tokenizer::{Attribute, Syntax, Tag, Tokenizer};
-use super::{MetaRobots, refresh, srcset};
+use super::{
+    MetaRobots,
+    char_ref::{self, Context},
+    element::{Element, ElementSet, key},
+    refresh, srcset,
+    tokenizer::{Attribute, Syntax, Tag, Tokenizer},
+};
 
 /// The default limit on links per page.
 pub const MAX_LINKS: usize = 20_000;
@@ -185,6 +188,11 @@ const ENDS: ElementSet = ElementSet::of(&[Element::Noscript, Element::Svg]);
 
 /// Scans a decoded page.
 pub fn scan<'a>(text: &'a str, options: &ScanOptions<'_>) -> PageScan<'a> {
+    scan_with_reload(text, options).0
+}
+
+/// As [`scan`], and gives the page's first refresh even if it names no URL. Its `href` is then empty.
+pub fn scan_with_reload<'a>(text: &'a str, options: &ScanOptions<'_>) -> (PageScan<'a>, Option<Refresh<'a>>) {
     let starts = if options.assets { NAVIGATION.union(ASSETS) } else { NAVIGATION };
     let mut scanner = Scanner {
         tokenizer: Tokenizer::new(text, options.syntax, starts, ENDS),
@@ -193,13 +201,13 @@ pub fn scan<'a>(text: &'a str, options: &ScanOptions<'_>) -> PageScan<'a> {
         svg_depth: 0,
         noscript_depth: 0,
         title_seen: false,
-        refresh_seen: false,
+        first_refresh: None,
     };
     while let Some(tag) = scanner.tokenizer.next_tag() {
         scanner.tag(tag);
     }
     scanner.page.capped.attributes = scanner.tokenizer.attributes_capped();
-    scanner.page
+    (scanner.page, scanner.first_refresh)
 }
 
 struct Scanner<'a, 'o> {
@@ -209,7 +217,7 @@ struct Scanner<'a, 'o> {
     svg_depth: u32,
     noscript_depth: u32,
     title_seen: bool,
-    refresh_seen: bool,
+    first_refresh: Option<Refresh<'a>>,
 }
 
 impl<'a> Scanner<'a, '_> {
@@ -346,7 +354,7 @@ impl<'a> Scanner<'a, '_> {
                 self.page.robots.add_content(&content);
             }
         }
-        if !self.refresh_seen
+        if self.first_refresh.is_none()
             && self.value_of(b"http-equiv").is_some_and(|pragma| pragma.eq_ignore_ascii_case("refresh"))
             && let Some(content) = self.value_of(b"content")
         {
@@ -359,9 +367,10 @@ impl<'a> Scanner<'a, '_> {
             };
             let Some((delay, href)) = parsed else { return };
             // Only a page's first refresh counts, even if it just reloads.
-            self.refresh_seen = true;
             let in_noscript = self.noscript_depth > 0;
             self.page.refresh = href.map(|href| Refresh { delay, href: strip(href), in_noscript });
+            self.first_refresh =
+                self.page.refresh.clone().or(Some(Refresh { delay, href: "".into(), in_noscript }));
         }
     }
 

@@ -5,9 +5,12 @@ use std::collections::HashSet;
 use ego_tree::NodeId;
 
 use super::{Content, ContentFormat, tag};
-use crate::document::{Document, Format, Node, Page, Storage};
-use crate::request::form::CssSelector;
-use crate::select::{Flow, Selector as _};
+use crate::{
+    Problem,
+    document::{Document, Format, Node, Page, Storage},
+    request::form::CssSelector,
+    select::{Flow, Selector as _},
+};
 
 /// The page's HTML without the elements of `exclude`. If `include` is not empty, the body keeps only its elements and their
 /// ancestors. `None` for a page that is not HTML.
@@ -65,12 +68,13 @@ pub fn filter(
     Ok(Some(html.html()))
 }
 
-/// The page's HTML without scripts, styles and its head, and with absolute links. `None` for a page that is not HTML.
-pub fn cleaned(page: &Page<'_>) -> Option<String> {
+/// The page's HTML without scripts, styles and its head, and with absolute links, and its problems. `None`
+/// for a page that is not HTML.
+pub fn cleaned(page: &Page<'_>) -> Option<(String, Vec<(Problem, String)>)> {
     let storage = Storage::default();
     let document = Document::new(*page, &storage);
     let whole = Content { format: ContentFormat::Html, main: false };
-    (document.format == Format::Html).then(|| super::of_page(&document, whole))
+    (document.format == Format::Html).then(|| (super::of_page(&document, whole), document.take_notes()))
 }
 
 #[cfg(test)]

@@ -16,9 +16,11 @@ use serde::{Deserialize, Serialize};
 pub use self::filter::{cleaned, filter};
 pub(crate) use self::text::Gap;
 use self::view::View;
-use super::budget::MAX_OUTPUT;
-use super::document::{Document, Format, Node};
-use super::output::escaped_size;
+use super::{
+    budget::MAX_OUTPUT,
+    document::{Document, Format, Node},
+    output::escaped_size,
+};
 
 /// Bytes of text from which the language is detected.
 pub(super) const SAMPLE: usize = 2 << 10;
@@ -80,7 +82,7 @@ fn of_page(document: &Document<'_>, content: Content) -> String {
         views.extend(main.title.filter(|title| !(is_text && is_in_title(&html, &text::render(title)))));
         views.extend(main.views);
         if main.is_uncertain {
-            document.remark.set(Some(UNCERTAIN));
+            document.note_as(crate::Problem::Remark, UNCERTAIN);
         }
     } else {
         views.push(View::of(html.tree.root()));

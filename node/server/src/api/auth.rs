@@ -4,14 +4,15 @@
 
 use std::{
     collections::HashMap,
-    future::Future,
-    mem,
-    pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll},
     time::Duration,
 };
 
+use axum::{
+    extract::{Request, State},
+    middleware::Next,
+    response::Response,
+};
 use dolomedes_netproto::{
     peer::{Member, PeerConnection, identity::Fingerprint},
     wire::{CALLING_NODE, Token, TokenKind},
@@ -34,8 +35,8 @@ const OPEN: [&str; 4] = [
     "/dolomedes.v1.Cluster/Enrol",
 ];
 const REMOVE_NODE: &str = "/dolomedes.v1.Cluster/RemoveNode";
-/// The reply to a removed node that calls [`REMOVE_NODE`]. Departing workers match this text, so it must not change.
-pub const CALLER_REMOVED: &str = "the calling node was removed from the cluster; use an access token";
+/// The reply to a removed node that calls [`REMOVE_NODE`]. Workers of earlier releases match this text, so it must not change.
+const CALLER_REMOVED: &str = "the calling node was removed from the cluster; use an access token";
 /// How long a cached token is accepted without revalidation.
 const FRESH: Duration = Duration::from_secs(1);
 /// How long a call waits for the revalidation of a cached token. A later result applies to later calls.
@@ -51,6 +52,8 @@ const MAX_FORWARDED_REQUESTS: usize = 16;
 pub(super) struct Authenticator {
     node: Arc<ClusterNode>,
     authority: Arc<Authority>,
+    /// The paths that need less than the admin role.
+    roles: HashMap<String, Role>,
     known: Mutex<HashMap<[u8; 32], CachedToken>>,
     lookups: Semaphore,
     confirmations: Arc<Semaphore>,
@@ -84,10 +87,15 @@ struct Caller {
 }
 
 impl Authenticator {
-    pub(super) fn new(node: Arc<ClusterNode>, authority: Arc<Authority>) -> Self {
+    pub(super) fn new(
+        node: Arc<ClusterNode>,
+        authority: Arc<Authority>,
+        roles: HashMap<String, Role>,
+    ) -> Self {
         Self {
             node,
             authority,
+            roles,
             known: Mutex::default(),
             lookups: Semaphore::new(MAX_FORWARDED_REQUESTS),
             confirmations: Arc::new(Semaphore::new(MAX_FORWARDED_REQUESTS)),
@@ -108,7 +116,7 @@ impl Authenticator {
             )
         })?;
         let role = self.admit_token(&token(&authorization, |ca| self.authority.knows(ca))?).await?;
-        let required = Role::required_for(&caller.path);
+        let required = self.roles.get(&caller.path).copied().unwrap_or(Role::Admin);
         if role < required {
             return Err(Status::permission_denied(format!(
                 "this call needs the {0} role, but the token has the {1} role; an administrator can create one with \
@@ -261,68 +269,29 @@ fn token(authorization: &str, is_own: impl Fn(&Fingerprint) -> bool) -> Result<T
     Ok(token)
 }
 
-/// Adds authentication to a service.
-#[derive(Clone)]
-pub(super) struct AuthLayer(pub(super) Arc<Authenticator>);
+/// Middleware that admits a call, and adds the caller's role to it.
+pub(super) async fn check(
+    State(gate): State<Arc<Authenticator>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let headers = request.headers();
+    // A non-ASCII value is invalid either way.
+    let header = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default().to_owned());
+    let caller = Caller {
+        path: request.uri().path().to_owned(),
+        authorization: header("authorization"),
+        node: header(CALLING_NODE),
+        forwarded: headers.contains_key(FORWARDED),
+        connection: request.extensions().get::<PeerConnection>().cloned(),
+    };
 
-impl<S> tower::Layer<S> for AuthLayer {
-    type Service = AuthService<S>;
-
-    fn layer(&self, inner: S) -> AuthService<S> {
-        AuthService { inner, gate: self.0.clone() }
+    match gate.admit(caller).await {
+        Ok(Some(role)) => _ = request.extensions_mut().insert(role),
+        Ok(None) => {}
+        Err(status) => return status.into_http(),
     }
-}
-
-/// A service that requires authentication.
-#[derive(Clone)]
-pub(super) struct AuthService<S> {
-    inner: S,
-    gate: Arc<Authenticator>,
-}
-
-impl<S, B, R> tower::Service<http::Request<B>> for AuthService<S>
-where
-    S: tower::Service<http::Request<B>, Response = http::Response<R>> + Clone + Send + 'static,
-    S::Future: Send,
-    B: Send + 'static,
-    R: Default,
-{
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        let header = |name: &str| {
-            // A non-ASCII value is invalid either way.
-            request.headers().get(name).map(|value| value.to_str().unwrap_or_default().to_owned())
-        };
-        let caller = Caller {
-            path: request.uri().path().to_owned(),
-            authorization: header("authorization"),
-            node: header(CALLING_NODE),
-            forwarded: request.headers().contains_key(FORWARDED),
-            connection: request.extensions().get::<PeerConnection>().cloned(),
-        };
-        let gate = self.gate.clone();
-        // Tower requires calling the instance that was polled ready.
-        let next = self.inner.clone();
-        let mut inner = mem::replace(&mut self.inner, next);
-        Box::pin(async move {
-            match gate.admit(caller).await {
-                Ok(role) => {
-                    if let Some(role) = role {
-                        request.extensions_mut().insert(role);
-                    }
-                    inner.call(request).await
-                }
-                Err(status) => Ok(status.into_http()),
-            }
-        })
-    }
+    next.run(request).await
 }
 
 #[cfg(test)]

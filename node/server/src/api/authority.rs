@@ -16,8 +16,7 @@ use dolomedes_netproto::{
     wire::v1::{
         self, CaPhase,
         authority_client::AuthorityClient,
-        authority_server::{self, AuthorityServer},
-        certificates_server::CertificatesServer,
+        authority_server::{self},
     },
 };
 use dolomedes_raft::{
@@ -26,13 +25,13 @@ use dolomedes_raft::{
     group::Group,
     machine::read::{NodeInfo, State},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use self::{
     driver::Progress,
     record::{MAX_GENERATIONS, Record},
 };
-use super::{Api, read, refused, submit, tokens, unexpected};
+use super::{Answer, Api, read, refused, submit, there, tokens, unexpected};
 use crate::keys::Authority;
 
 /// The cluster version that introduced rotation.
@@ -42,25 +41,24 @@ const SINCE: u32 = 3;
 #[derive(Clone)]
 pub(super) struct AuthorityService(Option<Arc<Rotation>>);
 
-/// Builds the services and starts the driver.
-pub(super) fn services(
-    api: Api,
-) -> (AuthorityServer<AuthorityService>, CertificatesServer<AuthorityService>) {
-    let service = AuthorityService(match (api.authority.clone(), api.security.clone()) {
-        (Some(authority), Security::Mutual(tls)) => {
-            let rotation = Arc::new(Rotation {
-                api,
-                authority,
-                tls,
-                changing: Default::default(),
-                progress: Mutex::default(),
-            });
-            tokio::spawn(rotation.clone().drive());
-            Some(rotation)
-        }
-        _ => None,
-    });
-    (AuthorityServer::new(service.clone()), CertificatesServer::new(service))
+impl AuthorityService {
+    /// Starts the driver of rotations.
+    pub(super) fn start(api: Api) -> Self {
+        Self(match (api.authority.clone(), api.rpc.security.clone()) {
+            (Some(authority), Security::Mutual(tls)) => {
+                let rotation = Arc::new(Rotation {
+                    api,
+                    authority,
+                    tls,
+                    changing: Default::default(),
+                    progress: Mutex::default(),
+                });
+                tokio::spawn(rotation.clone().drive());
+                Some(rotation)
+            }
+            _ => None,
+        })
+    }
 }
 
 /// A node's part in rotations.
@@ -133,25 +131,20 @@ impl AuthorityService {
 
 #[tonic::async_trait]
 impl authority_server::Authority for AuthorityService {
-    async fn get_ca(&self, request: Request<v1::GetCaRequest>) -> Result<Response<v1::CaStatus>, Status> {
+    async fn get_ca(&self, request: Request<v1::GetCaRequest>) -> Answer<v1::CaStatus> {
         let rotation = self.rotation()?;
         let here = |group, _| async move { rotation.status(&group).await };
-        let there = |channel, request| async move { AuthorityClient::new(channel).get_ca(request).await };
-        rotation.api.serve(META, request, here, there).await
+        rotation.api.rpc.serve(META, request, here, there!(AuthorityClient.get_ca)).await
     }
 
-    async fn rotate_ca(
-        &self,
-        request: Request<v1::RotateCaRequest>,
-    ) -> Result<Response<v1::CaStatus>, Status> {
+    async fn rotate_ca(&self, request: Request<v1::RotateCaRequest>) -> Answer<v1::CaStatus> {
         let rotation = self.rotation()?;
-        rotation.api.require(SINCE, "rotating the CA").await?;
+        rotation.api.rpc.require(SINCE, "rotating the CA").await?;
         let here = |group, request| async move {
             rotation.rotate(&group, request).await?;
             rotation.status(&group).await
         };
-        let there = |channel, request| async move { AuthorityClient::new(channel).rotate_ca(request).await };
-        rotation.api.serve(META, request, here, there).await
+        rotation.api.rpc.serve(META, request, here, there!(AuthorityClient.rotate_ca)).await
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -20,38 +19,28 @@ use dolomedes_raft::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Api, Role, read, roles, submit, tokens, unexpected};
-use crate::jobs::{Jobs, requeue};
+use super::{Answer, Api, Role, read, roles, submit, there, tokens, unexpected};
+use crate::results::requeue;
 
 /// How long a call waits for the first round of a new controller.
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) struct ClusterService {
-    pub(super) api: Api,
-    pub(super) jobs: Arc<Jobs>,
-}
+pub(super) struct ClusterService(pub Api);
 
 impl ClusterService {
     fn require_secure(&self) -> Result<(), Status> {
-        match self.api.authority {
+        match self.0.authority {
             Some(_) => Ok(()),
             None => Err(Status::failed_precondition("this cluster is insecure: it does not use tokens")),
         }
     }
 }
 
-/// Forwards a call unchanged.
-macro_rules! there {
-    ($method:ident) => {
-        |channel, request| async move { ClusterClient::new(channel).$method(request).await }
-    };
-}
-
 #[tonic::async_trait]
 impl Cluster for ClusterService {
-    async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusReply>, Status> {
-        let node = self.api.node.clone();
+    async fn status(&self, request: Request<v1::StatusRequest>) -> Answer<v1::StatusReply> {
+        let node = self.0.node.clone();
         if request.get_ref().local {
             return Ok(Response::new(local_status(&node)));
         }
@@ -71,11 +60,11 @@ impl Cluster for ClusterService {
                 cluster_version: version::of_cluster(nodes.iter().map(|info| &info.version)),
             })
         };
-        self.api.serve(META, request, here, there!(status)).await
+        self.0.rpc.serve(META, request, here, there!(ClusterClient.status)).await
     }
 
-    async fn enrol(&self, request: Request<v1::EnrolRequest>) -> Result<Response<v1::EnrolReply>, Status> {
-        let (node, authority) = (self.api.node.clone(), self.api.authority.clone());
+    async fn enrol(&self, request: Request<v1::EnrolRequest>) -> Answer<v1::EnrolReply> {
+        let (node, authority) = (self.0.node.clone(), self.0.authority.clone());
         let here = |group: Group, request: v1::EnrolRequest| async move {
             let uuid = <[u8; 16]>::try_from(request.uuid.as_ref())
                 .map_err(|_| Status::invalid_argument("uuid must be 16 bytes"))?;
@@ -85,7 +74,7 @@ impl Cluster for ClusterService {
                 token = Some(tokens::check_enrolment(&group, authority, &request, uuid).await?);
             }
             if is_worker(&request.version) {
-                self.api.require(worker::SINCE, "--worker").await?;
+                self.0.rpc.require(worker::SINCE, "--worker").await?;
             }
             let command =
                 Command::EnrolNode { uuid, address: request.address, version: request.version, token };
@@ -108,51 +97,42 @@ impl Cluster for ClusterService {
                 voters: u32::try_from(node.wanted_voters()).unwrap_or(0),
             })
         };
-        self.api.serve(META, request, here, there!(enrol)).await
+        self.0.rpc.serve(META, request, here, there!(ClusterClient.enrol)).await
     }
 
-    async fn create_token(
-        &self,
-        request: Request<v1::CreateTokenRequest>,
-    ) -> Result<Response<v1::CreateTokenReply>, Status> {
+    async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Answer<v1::CreateTokenReply> {
         self.require_secure()?;
         let here = |group, request| tokens::create(group, request, Role::Admin);
-        self.api.serve(META, request, here, there!(create_token)).await
+        self.0.rpc.serve(META, request, here, there!(ClusterClient.create_token)).await
     }
 
     async fn create_role_token(
         &self,
         request: Request<v1::CreateRoleTokenRequest>,
-    ) -> Result<Response<v1::CreateTokenReply>, Status> {
+    ) -> Answer<v1::CreateTokenReply> {
         self.require_secure()?;
-        self.api.require(roles::SINCE, "--role").await?;
-        self.api.serve(META, request, tokens::create_with_role, there!(create_role_token)).await
+        self.0.rpc.require(roles::SINCE, "--role").await?;
+        self.0
+            .rpc
+            .serve(META, request, tokens::create_with_role, there!(ClusterClient.create_role_token))
+            .await
     }
 
-    async fn list_tokens(
-        &self,
-        request: Request<v1::ListTokensRequest>,
-    ) -> Result<Response<v1::ListTokensReply>, Status> {
+    async fn list_tokens(&self, request: Request<v1::ListTokensRequest>) -> Answer<v1::ListTokensReply> {
         let here = |group: Group, _| tokens::list(group);
-        self.api.serve(META, request, here, there!(list_tokens)).await
+        self.0.rpc.serve(META, request, here, there!(ClusterClient.list_tokens)).await
     }
 
-    async fn revoke_token(
-        &self,
-        request: Request<v1::RevokeTokenRequest>,
-    ) -> Result<Response<v1::RevokeTokenReply>, Status> {
-        self.api.serve(META, request, tokens::revoke, there!(revoke_token)).await
+    async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Answer<v1::RevokeTokenReply> {
+        self.0.rpc.serve(META, request, tokens::revoke, there!(ClusterClient.revoke_token)).await
     }
 
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeReply>, Status> {
-        let jobs = self.jobs.clone();
+    async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Answer<v1::RemoveNodeReply> {
+        let store = &self.0.store;
         let here = |group: Group, request: v1::RemoveNodeRequest| async move {
             check_removable(&group, request.node).await?;
-            let _turn = jobs.copying.turn.lock().await;
-            if let Some(copies) = jobs.copies().filter(|_| request.exported) {
+            let _turn = store.copying.turn.lock().await;
+            if let Some(copies) = store.copies().filter(|_| request.exported) {
                 copies
                     .waive(&group, request.node)
                     .await
@@ -160,13 +140,13 @@ impl Cluster for ClusterService {
             }
             submit(&group, Command::RemoveNode { node: request.node }, None).await?;
             if request.exported {
-                if let Some(copies) = jobs.copies() {
+                if let Some(copies) = store.copies() {
                     // The controller repeats it.
                     let _ = copies.end_parts(&group, request.node).await;
                 }
                 return Ok(v1::RemoveNodeReply { recalled: 0 });
             }
-            let recalled = requeue::pages_of(&jobs, &group, request.node).await.map_err(|error| {
+            let recalled = requeue::pages_of(store, &group, request.node).await.map_err(|error| {
                 Status::unavailable(format!(
                     "node {} is removed, but some of its pages were not requeued; repeat the call: {error:#}",
                     request.node
@@ -174,13 +154,10 @@ impl Cluster for ClusterService {
             })?;
             Ok(v1::RemoveNodeReply { recalled })
         };
-        self.api.serve(META, request, here, there!(remove_node)).await
+        self.0.rpc.serve(META, request, here, there!(ClusterClient.remove_node)).await
     }
 
-    async fn drain_node(
-        &self,
-        request: Request<v1::DrainNodeRequest>,
-    ) -> Result<Response<v1::DrainNodeReply>, Status> {
+    async fn drain_node(&self, request: Request<v1::DrainNodeRequest>) -> Answer<v1::DrainNodeReply> {
         let here = |group: Group, request: v1::DrainNodeRequest| async move {
             let wish = match (request.undo, request.for_good) {
                 (true, _) => DesiredState::Any,
@@ -198,23 +175,23 @@ impl Cluster for ClusterService {
                 life: None,
             };
             submit(&group, command, None).await?;
-            self.api.node.reread_drain().await;
+            self.0.node.reread_drain().await;
             Ok(v1::DrainNodeReply {})
         };
-        self.api.serve(META, request, here, there!(drain_node)).await
+        self.0.rpc.serve(META, request, here, there!(ClusterClient.drain_node)).await
     }
 
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
-    ) -> Result<Response<v1::TransferLeaderReply>, Status> {
-        let node = self.api.node.clone();
+    ) -> Answer<v1::TransferLeaderReply> {
+        let node = self.0.node.clone();
         let here = |_: Group, request: v1::TransferLeaderRequest| async move {
             let moved = node.move_leader(request.group, request.to).await;
             moved.map_err(Status::failed_precondition)?;
             Ok(v1::TransferLeaderReply {})
         };
-        self.api.serve(META, request, here, there!(transfer_leader)).await
+        self.0.rpc.serve(META, request, here, there!(ClusterClient.transfer_leader)).await
     }
 }
 

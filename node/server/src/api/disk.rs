@@ -3,44 +3,26 @@
 
 use std::{
     future::Future,
-    mem,
     pin::Pin,
     task::{Context, Poll},
 };
 
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    middleware::Next,
+    response::Response,
+};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::Frame;
 use tokio::sync::watch;
 use tonic::{
     Status,
-    body::Body,
     codegen::{Body as HttpBody, StdError},
 };
 
 const HANGS: &str = "this node's disk is stalled; try another member";
-
-/// Wraps a service in a [`DiskGuard`].
-#[derive(Clone)]
-pub(super) struct DiskGuardLayer {
-    /// Whether the disk is stalled.
-    pub(super) hangs: watch::Receiver<bool>,
-}
-
-impl<S> tower::Layer<S> for DiskGuardLayer {
-    type Service = DiskGuard<S>;
-
-    fn layer(&self, inner: S) -> DiskGuard<S> {
-        DiskGuard { inner, hangs: self.hangs.clone() }
-    }
-}
-
-/// A service that fails while the disk is stalled.
-#[derive(Clone)]
-pub(super) struct DiskGuard<S> {
-    inner: S,
-    hangs: watch::Receiver<bool>,
-}
 
 type Hung = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -52,38 +34,22 @@ async fn hung(mut hangs: watch::Receiver<bool>) {
     }
 }
 
-impl<S, B, R> tower::Service<http::Request<B>> for DiskGuard<S>
-where
-    S: tower::Service<http::Request<B>, Response = http::Response<R>> + Clone + Send + 'static,
-    S::Future: Send,
-    B: Send + 'static,
-    R: HttpBody<Data = Bytes> + Send + Unpin + 'static,
-    R::Error: Into<StdError>,
-{
-    type Response = http::Response<Body>;
-    type Error = S::Error;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
+/// Middleware that fails a call once `hangs` says that the disk is stalled.
+pub(super) async fn guard(
+    State(hangs): State<watch::Receiver<bool>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if *hangs.borrow() {
+        return Status::unavailable(HANGS).into_http();
     }
 
-    fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        // Tower requires calling the instance that was polled ready.
-        let next = self.inner.clone();
-        let mut inner = mem::replace(&mut self.inner, next);
-        if *self.hangs.borrow() {
-            return Box::pin(async { Ok(Status::unavailable(HANGS).into_http()) });
-        }
-        let mut hung: Hung = Box::pin(hung(self.hangs.clone()));
-        Box::pin(async move {
-            tokio::select! {
-                biased;
-                answer = inner.call(request) => Ok(answer?.map(|body| Body::new(GuardedBody { body, hung: Some(hung) }))),
-                // The call may still take effect.
-                () = &mut hung => Ok(Status::unknown(HANGS).into_http()),
-            }
-        })
+    let mut hung: Hung = Box::pin(hung(hangs));
+    tokio::select! {
+        biased;
+        answer = next.run(request) => answer.map(|body| Body::new(GuardedBody { body, hung: Some(hung) })),
+        // The call may still take effect.
+        () = &mut hung => Status::unknown(HANGS).into_http(),
     }
 }
 

@@ -7,10 +7,10 @@ mod listing;
 pub(super) mod rounds;
 mod seeds;
 pub(super) mod shards;
-pub(super) mod shortfalls;
-pub(crate) mod times;
+mod shortfalls;
+mod times;
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dolomedes_crawl::{
@@ -32,11 +32,15 @@ use dolomedes_raft::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Api, MESSAGE_BYTES, export, read, submit, unexpected};
-use crate::jobs::{
-    Changes, Jobs, Spec,
-    shards::settle,
-    spec::{PREFIX, check_name, newest_option},
+use super::{Answer, Api, read, submit, there, unexpected};
+use crate::{
+    jobs::{
+        Changes, Spec,
+        frontiers::settle,
+        spec::{PREFIX, check_name, newest_option},
+    },
+    results::export,
+    rpc::no_job,
     timetable,
 };
 
@@ -56,34 +60,19 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_LINES: u32 = 500;
 
 #[derive(Clone)]
-pub(super) struct JobService {
-    pub(super) api: Api,
-    pub(super) jobs: Arc<Jobs>,
-}
-
-/// A client for forwarding calls.
-fn client(channel: tonic::transport::Channel) -> JobsClient<tonic::transport::Channel> {
-    JobsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
-}
-
-/// Forwards a call unchanged.
-macro_rules! there {
-    ($method:ident) => {
-        |channel, request| async move { client(channel).$method(request).await }
-    };
-}
+pub(super) struct JobService(pub Api);
 
 impl JobService {
     fn group_of(&self, job: &str) -> u32 {
-        self.api.node.group_of(&queue_name(job))
+        self.0.node.group_of(&queue_name(job))
     }
 
     /// Refuses options that some node does not know, or that the operator does not allow.
     async fn require_options(&self, json: &str) -> Result<(), Status> {
         let options = Spec::options(json).map_err(bad)?;
-        self.jobs.policy.check(&options).map_err(forbidden)?;
+        self.0.supervisor.policy.check(&options).map_err(forbidden)?;
         match newest_option(&options).map_err(bad)? {
-            Some((version @ 2.., name)) => self.api.require(version, &format!("--{name}")).await,
+            Some((version @ 2.., name)) => self.0.rpc.require(version, &format!("--{name}")).await,
             _ => Ok(()),
         }
     }
@@ -92,86 +81,65 @@ impl JobService {
     async fn default_copies(&self, config: &CrawlConfig) -> Result<Option<u32>, Status> {
         let rules =
             config.extract.rules.clone().and_then(|text| dolomedes_items::RuleVersion::parse(text).ok());
-        if self.jobs.copies().is_none() || config.is_all_remote(rules.as_ref()) {
+        if self.0.store.copies().is_none() || config.is_all_remote(rules.as_ref()) {
             return Ok(None);
         }
-        let cluster = super::cluster::ClusterService { api: self.api.clone(), jobs: self.jobs.clone() };
+        let cluster = super::cluster::ClusterService(self.0.clone());
         let nodes = cluster.status(Request::new(v1::StatusRequest::default())).await?.into_inner().nodes;
         Ok((nodes.iter().filter(|node| !is_worker(&node.version)).count() > 1).then_some(2))
     }
 
-    /// Tells every node that answers of an `event`: [`AFTER_UPDATE`] or [`AFTER_SUBMISSION`].
-    async fn announce(&self, job: &str, event: &'static str) {
-        let calls = self.api.node.members().into_keys().map(|node| {
+    /// The job's status on each node, or `None` for one that does not answer in time. An `event` is [`AFTER_UPDATE`] or
+    /// [`AFTER_SUBMISSION`].
+    async fn ask_nodes(&self, job: &str, event: Option<&'static str>) -> Vec<Option<v1::JobOnNodeReply>> {
+        let limit = if event.is_some() { UPDATE_TIMEOUT } else { NODE_TIMEOUT };
+        let calls = self.0.node.members().into_keys().map(|node| async move {
             let mut request = Request::new(v1::JobOnNodeRequest { name: job.to_owned(), node, lines: 0 });
-            request.metadata_mut().insert(event, 1.into());
-            tokio::time::timeout(UPDATE_TIMEOUT, self.job_on_node(request))
+            if let Some(event) = event {
+                request.metadata_mut().insert(event, 1.into());
+            }
+            Some(tokio::time::timeout(limit, self.job_on_node(request)).await.ok()?.ok()?.into_inner())
         });
-        futures_util::future::join_all(calls).await;
+        futures_util::future::join_all(calls).await
     }
 
-    /// Reports a running job as failed if no node can run it.
+    /// Reports a running job as failed if no reachable node can run it.
     async fn check(&self, job: &mut v1::Job) {
-        if job.state() == v1::JobState::Running && self.is_stuck(&job.name).await {
+        if job.state() == v1::JobState::Running
+            && self.0.supervisor.on_node(&job.name, 0).stuck
+            && self.ask_nodes(&job.name, None).await.iter().flatten().all(|node| node.stuck)
+        {
             job.set_state(v1::JobState::Failed);
         }
-    }
-
-    /// Whether the job is failing on every reachable node. Other nodes are asked only if it fails on this
-    /// one.
-    async fn is_stuck(&self, job: &str) -> bool {
-        if !self.jobs.on_node(job, 0).stuck {
-            return false;
-        }
-        let own = self.api.node.number();
-        let others = self.api.node.members().into_keys().filter(|node| *node != own);
-        let asked = others.map(|node| async move {
-            let request = v1::JobOnNodeRequest { name: job.to_owned(), node, lines: 0 };
-            let asking = self.job_on_node(Request::new(request));
-            match tokio::time::timeout(NODE_TIMEOUT, asking).await {
-                Ok(Ok(reply)) => reply.get_ref().stuck,
-                Ok(Err(_)) | Err(_) => true,
-            }
-        });
-        futures_util::future::join_all(asked).await.into_iter().all(|stuck| stuck)
     }
 }
 
 #[tonic::async_trait]
 impl JobsApi for JobService {
-    async fn submit_job(
-        &self,
-        request: Request<v1::SubmitJobRequest>,
-    ) -> Result<Response<v1::SubmitJobReply>, Status> {
+    async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Answer<v1::SubmitJobReply> {
         let group = self.group_of(&request.get_ref().name);
         self.require_options(&request.get_ref().options).await?;
         let here = |group, request| submit_job(self, group, request);
-        self.api.serve(group, request, here, there!(submit_job)).await
+        self.0.rpc.serve(group, request, here, there!(JobsClient.submit_job)).await
     }
 
-    async fn add_seeds(
-        &self,
-        request: Request<v1::AddSeedsRequest>,
-    ) -> Result<Response<v1::AddSeedsReply>, Status> {
+    async fn add_seeds(&self, request: Request<v1::AddSeedsRequest>) -> Answer<v1::AddSeedsReply> {
         let group = self.group_of(&request.get_ref().name);
         shards::require_whole(&request.get_ref().name)?;
-        self.api.require(ADD_SEEDS_VERSION, "--seeds").await?;
+        self.0.rpc.require(ADD_SEEDS_VERSION, "--seeds").await?;
         if let Some(definition) = &request.get_ref().definition {
             self.require_options(&definition.options).await?;
         }
-        let as_written = self.api.node.cluster_version() >= dolomedes_raft::command::rounds::SINCE;
+        let as_written = self.0.node.cluster_version() >= dolomedes_raft::command::rounds::SINCE;
         let here = |group, request| seeds::add(self, group, request, as_written);
-        self.api.serve(group, request, here, there!(add_seeds)).await
+        self.0.rpc.serve(group, request, here, there!(JobsClient.add_seeds)).await
     }
 
-    async fn list_jobs(
-        &self,
-        request: Request<v1::ListJobsRequest>,
-    ) -> Result<Response<v1::ListJobsReply>, Status> {
+    async fn list_jobs(&self, request: Request<v1::ListJobsRequest>) -> Answer<v1::ListJobsReply> {
         // Each group stores its own jobs, so ask every group's leader.
         let (metadata, _, v1::ListJobsRequest { group: only }) = request.into_parts();
         let mut jobs = Vec::new();
-        for group in self.api.node.queue_groups().filter(|group| only == 0 || only == *group) {
+        for group in self.0.node.queue_groups().filter(|group| only == 0 || only == *group) {
             let here = |group: Group, _: v1::ListJobsRequest| async move {
                 let number = group.number();
                 Ok(v1::ListJobsReply {
@@ -180,14 +148,16 @@ impl JobsApi for JobService {
             };
             let mut one = Request::new(v1::ListJobsRequest { group });
             *one.metadata_mut() = metadata.clone();
-            jobs.extend(self.api.serve(group, one, here, there!(list_jobs)).await?.into_inner().jobs);
+            jobs.extend(
+                self.0.rpc.serve(group, one, here, there!(JobsClient.list_jobs)).await?.into_inner().jobs,
+            );
         }
         futures_util::future::join_all(jobs.iter_mut().map(|job| self.check(job))).await;
         listing::abridge(&mut jobs);
         Ok(Response::new(v1::ListJobsReply { jobs }))
     }
 
-    async fn show_job(&self, request: Request<v1::ShowJobRequest>) -> Result<Response<v1::Job>, Status> {
+    async fn show_job(&self, request: Request<v1::ShowJobRequest>) -> Answer<v1::Job> {
         let group = self.group_of(&request.get_ref().name);
         let here = |group: Group, request: v1::ShowJobRequest| async move {
             let (info, spec) = find(&group, &request.name).await?;
@@ -207,15 +177,12 @@ impl JobsApi for JobService {
             });
             Ok(v1::Job { open_breakers: breakers.collect(), ..describe(group.number(), info, spec.as_ref()) })
         };
-        let mut shown = self.api.serve(group, request, here, there!(show_job)).await?;
+        let mut shown = self.0.rpc.serve(group, request, here, there!(JobsClient.show_job)).await?;
         self.check(shown.get_mut()).await;
         Ok(shown)
     }
 
-    async fn set_job_state(
-        &self,
-        request: Request<v1::SetJobStateRequest>,
-    ) -> Result<Response<v1::SetJobStateReply>, Status> {
+    async fn set_job_state(&self, request: Request<v1::SetJobStateRequest>) -> Answer<v1::SetJobStateReply> {
         let group = self.group_of(&request.get_ref().name);
         shards::require_whole(&request.get_ref().name)?;
         let here = |group: Group, request: v1::SetJobStateRequest| async move {
@@ -236,93 +203,73 @@ impl JobsApi for JobService {
             }
             submit(&group, Command::SetQueueState { queue: info.id, state }, None).await?;
             if info.is_head() {
-                settle(&self.api.node, &info.name).await;
+                settle(&self.0.node, &info.name).await;
             }
             Ok(v1::SetJobStateReply {})
         };
-        self.api.serve(group, request, here, there!(set_job_state)).await
+        self.0.rpc.serve(group, request, here, there!(JobsClient.set_job_state)).await
     }
 
-    async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Result<Response<v1::Job>, Status> {
+    async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Answer<v1::Job> {
         let group = self.group_of(&request.get_ref().name);
         shards::require_whole(&request.get_ref().name)?;
-        self.api.require(lifecycle::SINCE, "job update").await?;
+        self.0.rpc.require(lifecycle::SINCE, "job update").await?;
         if let Some((version, name)) = Changes::parse(&request.get_ref().options).map_err(bad)?.since() {
-            self.api.require(version, &format!("job update --{name}")).await?;
+            self.0.rpc.require(version, &format!("job update --{name}")).await?;
         }
         let here = |group, request| async move {
-            let job = lifecycle::update(&self.api.node, &self.jobs.policy, group, request).await?;
+            let job = lifecycle::update(&self.0.node, &self.0.supervisor.policy, group, request).await?;
             // The URLs of the caller's next command must get the new options.
-            self.announce(&job.name, AFTER_UPDATE).await;
+            self.ask_nodes(&job.name, Some(AFTER_UPDATE)).await;
             Ok(job)
         };
-        self.api.serve(group, request, here, there!(update_job)).await
+        self.0.rpc.serve(group, request, here, there!(JobsClient.update_job)).await
     }
 
-    async fn delete_job(
-        &self,
-        request: Request<v1::DeleteJobRequest>,
-    ) -> Result<Response<v1::DeleteJobReply>, Status> {
+    async fn delete_job(&self, request: Request<v1::DeleteJobRequest>) -> Answer<v1::DeleteJobReply> {
         shards::require_whole(&request.get_ref().name)?;
-        self.api.require(lifecycle::SINCE, "job delete").await?;
+        self.0.rpc.require(lifecycle::SINCE, "job delete").await?;
         let name = request.get_ref().name.clone();
         let here = |meta, request| async {
             // No record may be written after the job's checkpoints are deleted.
-            let _turn = self.jobs.copying.turn.lock().await;
-            let _times_turn = self.jobs.timetable.turn.lock().await;
-            self.jobs.forget_settings(&name);
-            let deleted = lifecycle::delete(&self.api.node, meta, request).await;
+            let _turn = self.0.store.copying.turn.lock().await;
+            let _times_turn = self.0.timetable.turn.lock().await;
+            self.0.jobs.forget_settings(&name);
+            let deleted = lifecycle::delete(&self.0.node, meta, request).await;
             // Another loop may have read them again meanwhile.
-            self.jobs.forget_settings(&name);
+            self.0.jobs.forget_settings(&name);
             deleted
         };
-        self.api.serve(META, request, here, there!(delete_job)).await
+        self.0.rpc.serve(META, request, here, there!(JobsClient.delete_job)).await
     }
 
-    async fn job_on_node(
-        &self,
-        request: Request<v1::JobOnNodeRequest>,
-    ) -> Result<Response<v1::JobOnNodeReply>, Status> {
-        let jobs = self.jobs.clone();
+    async fn job_on_node(&self, request: Request<v1::JobOnNodeRequest>) -> Answer<v1::JobOnNodeReply> {
         let is_after_update = request.metadata().contains_key(AFTER_UPDATE);
         let is_after_submission = request.metadata().contains_key(AFTER_SUBMISSION);
         let here = |request: v1::JobOnNodeRequest| async move {
             if is_after_submission {
-                jobs.poll_now(self.group_of(&request.name));
+                self.0.jobs.poll_now(self.group_of(&request.name));
             }
             if is_after_update {
-                jobs.apply_update(&request.name).await;
+                self.0.supervisor.apply_update(&request.name).await;
             }
             let correction =
-                dolomedes_options::clock::wall_ms().wrapping_sub(self.api.node.now_ms()).cast_signed();
+                dolomedes_options::clock::wall_ms().wrapping_sub(self.0.node.now_ms()).cast_signed();
             // Whole seconds, so that a line keeps its time from call to call.
             let correction = correction / 1_000 * 1_000;
-            let found = jobs.on_node(&request.name, request.lines.min(MAX_LINES) as usize);
-            Ok(v1::JobOnNodeReply {
-                working: found.working,
-                in_flight: found.in_flight,
-                limit: found.limit,
-                weight: found.weight as f64 / 100.0,
-                hosts: found.hosts,
-                pages: found.pages,
-                trouble: found.trouble,
-                stuck: found.stuck,
-                sinks: found.sinks.into_iter().map(sink_status).collect(),
-                delivered: found.delivered,
-                log: found
-                    .log
-                    .into_iter()
-                    .map(|(at_ms, text)| v1::LogLine { at_ms: at_ms.saturating_add_signed(correction), text })
-                    .collect(),
-            })
+            let mut reply = self.0.supervisor.on_node(&request.name, request.lines.min(MAX_LINES) as usize);
+            for line in &mut reply.log {
+                line.at_ms = line.at_ms.saturating_add_signed(correction);
+            }
+            Ok(reply)
         };
         let node = request.get_ref().node;
         let name = request.get_ref().name.clone();
-        let mut reply = self.api.serve_on(node, request, here, there!(job_on_node)).await?;
+        let mut reply = self.0.rpc.serve_on(node, request, here, there!(JobsClient.job_on_node)).await?;
         // The released message cannot get another field.
-        if node == self.api.node.number()
+        if node == self.0.node.number()
             && !reply.get_ref().working
-            && let Some((key, reason)) = self.jobs.why_closed(&name)
+            && let Some((key, reason)) = self.0.supervisor.why_closed(&name)
             && let Ok(reason) = reason.parse()
         {
             reply.metadata_mut().insert(key, reason);
@@ -332,29 +279,10 @@ impl JobsApi for JobService {
 
     type ExportStream = ReceiverStream<Result<v1::ExportChunk, Status>>;
 
-    async fn export(
-        &self,
-        request: Request<v1::ExportRequest>,
-    ) -> Result<Response<Self::ExportStream>, Status> {
-        // With copies, any member can answer for a node.
-        let node = self.jobs.copies().map_or(request.get_ref().node, |_| self.api.node.number());
-        let here = |request: v1::ExportRequest| async move {
-            let found = self.jobs.frontiers(&request.name).await;
-            let found = found.map_err(|error| Status::unavailable(error.to_string()))?;
-            let frontiers = found.ok_or_else(|| no_job(&request.name))?;
-            let is_running = frontiers.info.state == QueueState::Running;
-            if let Some(copies) = self.jobs.copies() {
-                return export::of_holder(&copies, &request, is_running).await;
-            }
-            let dirs = self.jobs.exportable(&frontiers, !is_running).await;
-            let dirs = dirs.map_err(|error| Status::unavailable(format!("{error:#}")))?;
-            export::of_directories(dirs.into_iter().map(|dir| dir.path).collect()).await
-        };
-        let there = |channel, request| async move {
-            let stream = client(channel).export(request).await?.into_inner();
-            Ok(Response::new(super::pass_stream_on(stream, export::CHUNKS_AHEAD)))
-        };
-        self.api.serve_on(node, request, here, there).await
+    async fn export(&self, request: Request<v1::ExportRequest>) -> Answer<Self::ExportStream> {
+        let node = self.0.store.server_for(request.get_ref().node);
+        let here = |v1::ExportRequest { name, node }| async move { self.0.store.export(&name, node).await };
+        self.0.rpc.serve_on(node, request, here, there!(JobsClient.export, export::CHUNKS_AHEAD)).await
     }
 }
 
@@ -399,10 +327,10 @@ async fn create(
         None => service.default_copies(&config).await?,
     });
     if !spec.options.sink.is_empty() && stored.is_none() {
-        service.jobs.policy.admit(&request.name, &spec.options).map_err(forbidden)?;
+        service.0.supervisor.policy.admit(&request.name, &spec.options).map_err(forbidden)?;
         check_sinks(&config, &spec).await?;
     }
-    if service.api.node.cluster_version() >= timetable::SINCE {
+    if service.0.node.cluster_version() >= timetable::SINCE {
         spec.created_ms = Some(dolomedes_options::clock::wall_ms());
     }
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
@@ -410,7 +338,7 @@ async fn create(
     let create = match spec.options.shards {
         None => Command::CreateQueue { name, config: rules, spec: bytes.into() },
         Some(count) => {
-            let groups = shards::choose_groups(&service.api.node, group.number(), count).await?;
+            let groups = shards::choose_groups(&service.0.node, group.number(), count).await?;
             let settings = Settings::new(groups, &rules, Some(bytes.into()), config.run.schedule());
             Action::Create(Box::new(settings)).to_command(&name, 0)
         }
@@ -429,7 +357,7 @@ async fn submit_job(
     let (spec, created) = create(service, &group, request).await?;
     if created {
         let (service, name) = (service.clone(), name.clone());
-        tokio::spawn(async move { service.announce(&name, AFTER_SUBMISSION).await });
+        tokio::spawn(async move { service.ask_nodes(&name, Some(AFTER_SUBMISSION)).await });
     } else {
         let (info, stored) = find(&group, &name).await?;
         let stored = stored.and_then(|stored| Spec::read(&stored).ok());
@@ -460,16 +388,6 @@ fn cancelled(name: &str) -> Status {
     Status::failed_precondition(format!(
         "job `{name}` is cancelled, which is final; choose another name, or free this one with `dolomedes job delete {name}`"
     ))
-}
-
-fn sink_status(
-    dolomedes_sink::sink::SinkStatus { name, lag, rejected, error }: dolomedes_sink::sink::SinkStatus,
-) -> v1::SinkStatus {
-    v1::SinkStatus { name, lag, rejected, error: error.unwrap_or_default() }
-}
-
-pub(crate) fn no_job(name: &str) -> Status {
-    Status::not_found(format!("there is no job `{name}`"))
 }
 
 /// A job's queue as the API shows it.

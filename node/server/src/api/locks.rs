@@ -10,12 +10,12 @@ use dolomedes_raft::{
     machine::read::State,
 };
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use super::{
-    Api,
+    Answer, Api,
     feed::{Feeds, LockEvent},
-    read, submit, unexpected,
+    read, submit, there, unexpected,
 };
 
 const DEFAULT_TTL_MS: u64 = 10_000;
@@ -27,64 +27,45 @@ pub(super) struct LockService {
     pub(super) feeds: Arc<Feeds>,
 }
 
-/// Forwards a call unchanged.
-macro_rules! there {
-    ($method:ident) => {
-        |channel, request| async move { LocksClient::new(channel).$method(request).await }
-    };
-}
-
 #[tonic::async_trait]
 impl Locks for LockService {
-    async fn open_session(
-        &self,
-        request: Request<v1::OpenSessionRequest>,
-    ) -> Result<Response<v1::OpenSessionReply>, Status> {
+    async fn open_session(&self, request: Request<v1::OpenSessionRequest>) -> Answer<v1::OpenSessionReply> {
         let here = |group: Group, request: v1::OpenSessionRequest| async move {
             let ttl_ms = if request.ttl_ms == 0 { DEFAULT_TTL_MS } else { request.ttl_ms };
             let reply = submit(&group, Command::OpenSession { ttl_ms }, request.operation).await?;
             let Reply::Session(session) = reply else { return Err(unexpected(&reply)) };
             Ok(v1::OpenSessionReply { session, ttl_ms })
         };
-        self.api.serve(META, request, here, there!(open_session)).await
+        self.api.rpc.serve(META, request, here, there!(LocksClient.open_session)).await
     }
 
-    async fn keep_alive(
-        &self,
-        request: Request<v1::KeepAliveRequest>,
-    ) -> Result<Response<v1::KeepAliveReply>, Status> {
+    async fn keep_alive(&self, request: Request<v1::KeepAliveRequest>) -> Answer<v1::KeepAliveReply> {
         let here = |group: Group, request: v1::KeepAliveRequest| async move {
             let reply = submit(&group, Command::KeepAlive { sessions: request.sessions }, None).await?;
             let Reply::Kept(alive) = reply else { return Err(unexpected(&reply)) };
             Ok(v1::KeepAliveReply { alive })
         };
-        self.api.serve(META, request, here, there!(keep_alive)).await
+        self.api.rpc.serve(META, request, here, there!(LocksClient.keep_alive)).await
     }
 
     async fn close_session(
         &self,
         request: Request<v1::CloseSessionRequest>,
-    ) -> Result<Response<v1::CloseSessionReply>, Status> {
+    ) -> Answer<v1::CloseSessionReply> {
         let here = |group: Group, request: v1::CloseSessionRequest| async move {
             submit(&group, Command::CloseSession { session: request.session }, None).await?;
             Ok(v1::CloseSessionReply {})
         };
-        self.api.serve(META, request, here, there!(close_session)).await
+        self.api.rpc.serve(META, request, here, there!(LocksClient.close_session)).await
     }
 
-    async fn acquire(
-        &self,
-        request: Request<v1::AcquireRequest>,
-    ) -> Result<Response<v1::AcquireReply>, Status> {
+    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Answer<v1::AcquireReply> {
         let feeds = self.feeds.clone();
         let here = |group: Group, request| async move { acquire(&group, request, &feeds).await };
-        self.api.serve(META, request, here, there!(acquire)).await
+        self.api.rpc.serve(META, request, here, there!(LocksClient.acquire)).await
     }
 
-    async fn release(
-        &self,
-        request: Request<v1::ReleaseRequest>,
-    ) -> Result<Response<v1::ReleaseReply>, Status> {
+    async fn release(&self, request: Request<v1::ReleaseRequest>) -> Answer<v1::ReleaseReply> {
         let here = |group: Group, request: v1::ReleaseRequest| async move {
             let fence = (request.fence != 0).then_some(request.fence);
             let command = Command::Release { lock: request.lock, session: request.session, fence };
@@ -92,13 +73,10 @@ impl Locks for LockService {
             let Reply::Released(released) = reply else { return Err(unexpected(&reply)) };
             Ok(v1::ReleaseReply { released })
         };
-        self.api.serve(META, request, here, there!(release)).await
+        self.api.rpc.serve(META, request, here, there!(LocksClient.release)).await
     }
 
-    async fn describe_lock(
-        &self,
-        request: Request<v1::DescribeLockRequest>,
-    ) -> Result<Response<v1::LockDescription>, Status> {
+    async fn describe_lock(&self, request: Request<v1::DescribeLockRequest>) -> Answer<v1::LockDescription> {
         let here = |group: Group, request: v1::DescribeLockRequest| async move {
             let found = read(&group, move |state| state.lock(&request.lock)).await?;
             Ok(found.map_or_else(v1::LockDescription::default, |lock| v1::LockDescription {
@@ -107,7 +85,7 @@ impl Locks for LockService {
                 waiters: lock.waiters,
             }))
         };
-        self.api.serve(META, request, here, there!(describe_lock)).await
+        self.api.rpc.serve(META, request, here, there!(LocksClient.describe_lock)).await
     }
 }
 

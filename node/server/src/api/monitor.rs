@@ -1,23 +1,26 @@
-//! The service for what nodes observe: cluster health and recent crawl activity.
+//! The services for what nodes observe: cluster health, recent crawl activity, and the whole view of a job.
 
 use std::sync::Arc;
 
 use dolomedes_crawl::status::activity;
 use dolomedes_netproto::wire::v1::{self, monitor_client::MonitorClient, monitor_server};
-use tonic::{Request, Response, Status};
+use dolomedes_rpc::{
+    describe,
+    ext::{self, job_views_server::JobViews},
+};
+use tonic::{Request, Response, service::Routes};
 
-use super::{Api, Role};
-use crate::{health::Monitor, jobs::Jobs};
+use super::{Answer, Api, Role, there};
+use crate::health::Monitor;
 
 pub(super) struct MonitorService {
     pub(super) api: Api,
-    pub(super) jobs: Arc<Jobs>,
     pub(super) monitor: Monitor,
 }
 
 #[tonic::async_trait]
 impl monitor_server::Monitor for MonitorService {
-    async fn health(&self, request: Request<v1::HealthRequest>) -> Result<Response<v1::HealthReply>, Status> {
+    async fn health(&self, request: Request<v1::HealthRequest>) -> Answer<v1::HealthReply> {
         let mut response = Response::new(Arc::unwrap_or_clone(self.monitor.current()));
         // Extensions reach only callers in this process: this is how the dashboard learns its token's role.
         if let Some(role) = request.extensions().get::<Role>() {
@@ -26,14 +29,31 @@ impl monitor_server::Monitor for MonitorService {
         Ok(response)
     }
 
-    async fn job_activity(
-        &self,
-        request: Request<v1::JobActivityRequest>,
-    ) -> Result<Response<v1::JobActivityReply>, Status> {
+    async fn job_activity(&self, request: Request<v1::JobActivityRequest>) -> Answer<v1::JobActivityReply> {
         let here = |request: v1::JobActivityRequest| async move {
-            Ok(activity::report_all(&self.jobs.watches(&request.name)))
+            Ok(activity::report_all(&self.api.supervisor.watches(&request.name)))
         };
-        let there = |channel, request| async move { MonitorClient::new(channel).job_activity(request).await };
-        self.api.serve_on(request.get_ref().node, request, here, there).await
+        self.api.rpc.serve_on(request.get_ref().node, request, here, there!(MonitorClient.job_activity)).await
+    }
+}
+
+/// Calls the node's other services, behind the authentication.
+pub(super) struct JobViewService(pub Routes, pub Monitor);
+
+#[tonic::async_trait]
+impl JobViews for JobViewService {
+    async fn describe_job(&self, request: Request<ext::DescribeJobRequest>) -> Answer<ext::JobView> {
+        let Self(routes, monitor) = self;
+        let request = request.into_inner();
+
+        let mut silences = std::collections::BTreeMap::from([(monitor.node.number(), 0)]);
+        if request.with_all_nodes {
+            let health = monitor.current();
+            for node in monitor.node.members().into_keys() {
+                let down = health.nodes.iter().find(|known| known.id == node && !known.up);
+                silences.insert(node, down.map_or(0, |known| known.silent_ms));
+            }
+        }
+        describe::serve(routes.clone(), request, silences).await.map(Response::new)
     }
 }

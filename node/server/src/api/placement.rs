@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dolomedes_netproto::wire::v1::{
-    self, PlacementMode,
-    placement_client::PlacementClient,
-    placement_server::{Placement, PlacementServer},
+    self, PlacementMode, placement_client::PlacementClient, placement_server::Placement,
 };
 use dolomedes_raft::{
     cluster::{
@@ -20,31 +18,20 @@ use dolomedes_raft::{
     group::Group,
     machine::read::NodeInfo,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{Api, read, refused, submit};
+use super::{Answer, Api, read, refused, submit, there};
 
-pub(super) struct PlacementService(Api);
-
-pub(super) fn service(api: Api) -> PlacementServer<PlacementService> {
-    PlacementServer::new(PlacementService(api))
-}
+pub(super) struct PlacementService(pub Api);
 
 #[tonic::async_trait]
 impl Placement for PlacementService {
-    async fn get_placement(
-        &self,
-        request: Request<v1::GetPlacementRequest>,
-    ) -> Result<Response<v1::PlacementStatus>, Status> {
-        let there =
-            |channel, request| async move { PlacementClient::new(channel).get_placement(request).await };
-        self.0.serve(META, request, |meta, _| self.status(meta), there).await
+    async fn get_placement(&self, request: Request<v1::GetPlacementRequest>) -> Answer<v1::PlacementStatus> {
+        let there = there!(PlacementClient.get_placement);
+        self.0.rpc.serve(META, request, |meta, _| self.status(meta), there).await
     }
 
-    async fn set_placement(
-        &self,
-        request: Request<v1::SetPlacementRequest>,
-    ) -> Result<Response<v1::PlacementStatus>, Status> {
+    async fn set_placement(&self, request: Request<v1::SetPlacementRequest>) -> Answer<v1::PlacementStatus> {
         let last_group = request.get_ref().groups;
         let spread = match request.get_ref().mode() {
             PlacementMode::Spread => Some(true),
@@ -54,7 +41,7 @@ impl Placement for PlacementService {
                 return Err(Status::invalid_argument("mode must be FIXED or SPREAD, unless groups is set"));
             }
         };
-        self.0.require(SINCE, "cluster placement").await?;
+        self.0.rpc.require(SINCE, "cluster placement").await?;
         let here = |meta: Group, _| async move {
             let founders = if last_group > 0 {
                 meta.metrics().voters.into_iter().take(MAX_VOTERS).collect()
@@ -71,9 +58,7 @@ impl Placement for PlacementService {
             self.0.node.update_groups().await.map_err(Status::unavailable)?;
             self.status(meta).await
         };
-        let there =
-            |channel, request| async move { PlacementClient::new(channel).set_placement(request).await };
-        self.0.serve(META, request, here, there).await
+        self.0.rpc.serve(META, request, here, there!(PlacementClient.set_placement)).await
     }
 }
 

@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_crawl::crawl::Task;
 use dolomedes_netproto::wire::v1::{
-    self,
-    problems_client::ProblemsClient,
-    problems_server::{Problems, ProblemsServer},
-    queues_server::Queues as _,
+    self, problems_client::ProblemsClient, problems_server::Problems, queues_server::Queues as _,
 };
 use dolomedes_options::{clock::wall_ms, redact};
 use dolomedes_raft::{
@@ -22,12 +19,12 @@ use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
 use futures_util::future::join_all;
 use opentelemetry::KeyValue;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::{Api, queues::QueueService};
+use super::{Answer, Api, queues::QueueService, there};
 use crate::{
-    health::problems::{COPIES, MAX_PROBLEMS, MEMBER, SHARD, SINK, SNAPSHOT, merge, skew},
-    jobs::{Jobs, PREFIX},
+    health::problems::{COPIES, MAX_PROBLEMS, MEMBER, SHARD, SINK, SNAPSHOT, found_by, merge, skew},
+    jobs::PREFIX,
     snapshot::Snapshotter,
 };
 
@@ -35,30 +32,27 @@ use crate::{
 const WALL_TIME: &str = "dolomedes-wall-ms";
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+#[derive(Clone)]
 pub(super) struct ProblemService {
     api: Api,
-    local: Local,
-    _gauges: Sampler,
-}
-
-#[derive(Clone)]
-struct Local {
-    jobs: Arc<Jobs>,
     snapshots: Snapshotter,
+    _gauges: Option<Arc<Sampler>>,
 }
 
-pub(super) fn service(api: Api, jobs: Arc<Jobs>, snapshots: Snapshotter) -> ProblemsServer<ProblemService> {
-    let local = Local { jobs, snapshots };
-    let sampled = local.clone();
-    let _gauges = Sampler::start(move |samples| gauges(samples, &sampled.report()));
-    ProblemsServer::new(ProblemService { api, local, _gauges })
-}
+impl ProblemService {
+    pub(super) fn new(api: Api, snapshots: Snapshotter) -> Self {
+        let service = Self { api, snapshots, _gauges: None };
+        let sampled = service.clone();
+        let sampler = Sampler::start(move |samples| gauges(samples, &sampled.report()));
+        Self { _gauges: Some(Arc::new(sampler)), ..service }
+    }
 
-impl Local {
     fn report(&self) -> v1::ProblemReport {
         let mut report = self.snapshots.schedule_report();
         report.problems.extend(self.stuck_members());
-        report.problems.extend(self.jobs.problems());
+        report.problems.extend(self.api.store.copying.problems());
+        report.problems.extend(self.api.timetable.problems());
+        report.problems.extend(self.api.supervisor.problems());
         report.problems.sort_by_key(|problem| problem.kind != SNAPSHOT && problem.kind != SINK);
         report.problems.truncate(MAX_PROBLEMS);
         report
@@ -74,12 +68,7 @@ impl Local {
                 let cause = format!(
                     "node {member} answers but does not catch up with group {number}; check its disk and its log, or replace it"
                 );
-                problems.push(v1::Problem {
-                    kind: MEMBER.to_owned(),
-                    cause,
-                    nodes: vec![node.number()],
-                    ..Default::default()
-                });
+                problems.push(found_by(node.number(), MEMBER, "", cause));
             }
         }
         problems
@@ -88,10 +77,7 @@ impl Local {
 
 #[tonic::async_trait]
 impl Problems for ProblemService {
-    async fn list_problems(
-        &self,
-        _: Request<v1::ListProblemsRequest>,
-    ) -> Result<Response<v1::ProblemReport>, Status> {
+    async fn list_problems(&self, _: Request<v1::ListProblemsRequest>) -> Answer<v1::ProblemReport> {
         let reports = join_all(self.api.node.members().into_keys().map(|node| async move {
             let asking = self.node_problems(Request::new(v1::NodeProblemsRequest { node }));
             let reply = timeout(TIMEOUT, asking).await.ok()?.ok()?;
@@ -116,15 +102,11 @@ impl Problems for ProblemService {
         )))
     }
 
-    async fn node_problems(
-        &self,
-        request: Request<v1::NodeProblemsRequest>,
-    ) -> Result<Response<v1::ProblemReport>, Status> {
-        let here = |_| std::future::ready(Ok(self.local.report()));
-        let there =
-            |channel, request| async move { ProblemsClient::new(channel).node_problems(request).await };
+    async fn node_problems(&self, request: Request<v1::NodeProblemsRequest>) -> Answer<v1::ProblemReport> {
+        let here = |_| std::future::ready(Ok(self.report()));
+        let there = there!(ProblemsClient.node_problems);
         let node = request.get_ref().node;
-        let mut reply = self.api.serve_on(node, request, here, there).await?;
+        let mut reply = self.api.rpc.serve_on(node, request, here, there).await?;
         if node == self.api.node.number() {
             reply.metadata_mut().insert(WALL_TIME, wall_ms().into());
         }
@@ -154,7 +136,7 @@ impl ProblemService {
 
     /// The running jobs of a group whose coordinators miss a shard.
     async fn lost_shards(&self, group: u32) -> Vec<v1::Problem> {
-        let listing = self.local.jobs.poll_listing(group).await.unwrap_or_default();
+        let listing = self.api.jobs.poll_listing(group).await.unwrap_or_default();
         let heads = listing.heads().filter(|job| job.is_running());
         let problems = heads.map(|job| async {
             let head = self.api.node.shard_report(group, Query::of(&job.info.name)).await.ok()?.head?.state;

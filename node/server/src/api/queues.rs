@@ -27,55 +27,40 @@ use self::{
     names::{own_queue, queue_id},
     rows::MAX_ROWS,
 };
-use super::{Api, MESSAGE_BYTES, jobs::shards, page::PAGE_BYTES, submit, unexpected};
-use crate::jobs::shards::reopen;
+use super::{Answer, Api, jobs::shards, page::PAGE_BYTES, submit, there, unexpected};
+use crate::jobs::frontiers::reopen;
 
 pub(super) struct QueueService(pub(super) Api);
 
-/// A client for forwarding calls.
-fn client(channel: tonic::transport::Channel) -> QueuesClient<tonic::transport::Channel> {
-    QueuesClient::new(channel)
-        .max_decoding_message_size(MESSAGE_BYTES)
-        .max_encoding_message_size(MESSAGE_BYTES)
-}
-
-/// Forwards a call unchanged. The future is boxed, so that calls served locally do not carry its size.
-macro_rules! forward {
-    ($method:ident) => {
-        |channel, request| Box::pin(async move { client(channel).$method(request).await })
-    };
+/// Runs `$here` on the leader of the queue that a field of the request names.
+macro_rules! on_leader {
+    ($service:ident.$method:ident($request:ident.$field:ident), $here:expr) => {{
+        let group = $service.0.node.group_of(&$request.get_ref().$field);
+        $service.0.rpc.serve(group, $request, $here, there!(QueuesClient.$method)).await
+    }};
 }
 
 #[tonic::async_trait]
 impl Queues for QueueService {
-    async fn create_queue(
-        &self,
-        request: Request<v1::CreateQueueRequest>,
-    ) -> Result<Response<v1::CreateQueueReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().name);
-        self.0.serve(group, request, rules::create_queue, forward!(create_queue)).await
+    async fn create_queue(&self, request: Request<v1::CreateQueueRequest>) -> Answer<v1::CreateQueueReply> {
+        on_leader!(self.create_queue(request.name), rules::create_queue)
     }
 
     async fn configure_queue(
         &self,
         request: Request<v1::ConfigureQueueRequest>,
-    ) -> Result<Response<v1::ConfigureQueueReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rules::configure_queue, forward!(configure_queue)).await
+    ) -> Answer<v1::ConfigureQueueReply> {
+        on_leader!(self.configure_queue(request.queue), rules::configure_queue)
     }
 
     async fn describe_queue(
         &self,
         request: Request<v1::DescribeQueueRequest>,
-    ) -> Result<Response<v1::QueueDescription>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rules::describe_queue, forward!(describe_queue)).await
+    ) -> Answer<v1::QueueDescription> {
+        on_leader!(self.describe_queue(request.queue), rules::describe_queue)
     }
 
-    async fn list_queues(
-        &self,
-        request: Request<v1::ListQueuesRequest>,
-    ) -> Result<Response<v1::ListQueuesReply>, Status> {
+    async fn list_queues(&self, request: Request<v1::ListQueuesRequest>) -> Answer<v1::ListQueuesReply> {
         let only = request.get_ref().group;
         let groups = self.0.node.queue_groups().filter(|group| only == 0 || only == *group).collect();
         let queues = listing::list(&self.0, request.metadata(), groups, usize::MAX).await?.queues;
@@ -85,7 +70,7 @@ impl Queues for QueueService {
     async fn list_queues_page(
         &self,
         request: Request<v1::ListQueuesPageRequest>,
-    ) -> Result<Response<v1::ListQueuesPageReply>, Status> {
+    ) -> Answer<v1::ListQueuesPageReply> {
         let cursor = request.get_ref().cursor;
         let groups = self.0.node.queue_groups().filter(|group| u64::from(*group) >= cursor).collect();
         listing::list(&self.0, request.metadata(), groups, PAGE_BYTES).await.map(Response::new)
@@ -94,9 +79,7 @@ impl Queues for QueueService {
     async fn set_queue_state(
         &self,
         request: Request<v1::SetQueueStateRequest>,
-    ) -> Result<Response<v1::SetQueueStateReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let wakes = self.0.wakes.clone();
+    ) -> Answer<v1::SetQueueStateReply> {
         let here = |group: Group, request: v1::SetQueueStateRequest| async move {
             let state = match request.state() {
                 v1::QueueState::Running => QueueState::Running,
@@ -111,79 +94,58 @@ impl Queues for QueueService {
             };
             let queue = own_queue(&group, &request.queue).await?;
             submit(&group, Command::SetQueueState { queue, state }, request.operation).await?;
-            wakes.wake(group.number(), queue);
+            self.0.wakes.wake(group.number(), queue);
             Ok(v1::SetQueueStateReply {})
         };
-        self.0.serve(group, request, here, forward!(set_queue_state)).await
+        on_leader!(self.set_queue_state(request.queue), here)
     }
 
-    async fn drop_queue(
-        &self,
-        request: Request<v1::DropQueueRequest>,
-    ) -> Result<Response<v1::DropQueueReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
+    async fn drop_queue(&self, request: Request<v1::DropQueueRequest>) -> Answer<v1::DropQueueReply> {
         let here = |group: Group, request: v1::DropQueueRequest| async move {
             let queue = own_queue(&group, &request.queue).await?;
             submit(&group, Command::DropQueue { queue }, request.operation).await?;
             Ok(v1::DropQueueReply {})
         };
-        self.0.serve(group, request, here, forward!(drop_queue)).await
+        on_leader!(self.drop_queue(request.queue), here)
     }
 
-    async fn put(&self, request: Request<v1::PutRequest>) -> Result<Response<v1::PutReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let wakes = self.0.wakes.clone();
+    async fn put(&self, request: Request<v1::PutRequest>) -> Answer<v1::PutReply> {
         let context = crate::observe::MessageContext::current(&self.0.node);
-        let here =
-            |group: Group, request| async move { put::put(&group, context.attach(request), &wakes).await };
-        self.0.serve(group, request, here, forward!(put)).await
+        let here = async |group, request| put::put(&group, context.attach(request), &self.0.wakes).await;
+        on_leader!(self.put(request.queue), here)
     }
 
-    async fn attach(&self, request: Request<v1::AttachRequest>) -> Result<Response<v1::AttachReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let here = |group: Group, request| async move { consumers::attach(&group, request).await };
-        self.0.serve(group, request, here, forward!(attach)).await
+    async fn attach(&self, request: Request<v1::AttachRequest>) -> Answer<v1::AttachReply> {
+        let here = async |group, request| consumers::attach(&group, request).await;
+        on_leader!(self.attach(request.queue), here)
     }
 
-    async fn claim(&self, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let here = |group: Group, request| async move { leases::claim(&self.0, &group, request).await };
-        self.0.serve(group, request, here, forward!(claim)).await
+    async fn claim(&self, request: Request<v1::ClaimRequest>) -> Answer<v1::ClaimReply> {
+        let here = async |group, request| leases::claim(&self.0, &group, request).await;
+        on_leader!(self.claim(request.queue), here)
     }
 
-    async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let here = |group: Group, request| async move { leases::renew(&group, request).await };
-        self.0.serve(group, request, here, forward!(renew)).await
+    async fn renew(&self, request: Request<v1::RenewRequest>) -> Answer<v1::RenewReply> {
+        let here = async |group, request| leases::renew(&group, request).await;
+        on_leader!(self.renew(request.queue), here)
     }
 
-    async fn complete(
-        &self,
-        request: Request<v1::CompleteRequest>,
-    ) -> Result<Response<v1::CompleteReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let wakes = self.0.wakes.clone();
-        let here = |group: Group, request| async move { leases::complete(&group, request, &wakes).await };
-        self.0.serve(group, request, here, forward!(complete)).await
+    async fn complete(&self, request: Request<v1::CompleteRequest>) -> Answer<v1::CompleteReply> {
+        let here = async |group, request| leases::complete(&group, request, &self.0.wakes).await;
+        on_leader!(self.complete(request.queue), here)
     }
 
-    async fn dead(&self, request: Request<v1::DeadRequest>) -> Result<Response<v1::DeadReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
+    async fn dead(&self, request: Request<v1::DeadRequest>) -> Answer<v1::DeadReply> {
         let here = |group: Group, request: v1::DeadRequest| async move {
             match shards::head(&group, &request.queue).await? {
                 Some(head) => self.dead_in_shards(head, request).await,
                 None => rows::dead(group, request).await,
             }
         };
-        self.0.serve(group, request, here, forward!(dead)).await
+        on_leader!(self.dead(request.queue), here)
     }
 
-    async fn redrive(
-        &self,
-        request: Request<v1::RedriveRequest>,
-    ) -> Result<Response<v1::RedriveReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let wakes = self.0.wakes.clone();
+    async fn redrive(&self, request: Request<v1::RedriveRequest>) -> Answer<v1::RedriveReply> {
         let here = |group: Group, request: v1::RedriveRequest| async move {
             if let Some(head) = shards::head(&group, &request.queue).await? {
                 return self.redrive_in_shards(head, request).await;
@@ -197,56 +159,43 @@ impl Queues for QueueService {
             let command = RedriveFrom::command(queue, request.key, request.reason, limit, from);
             let reply = submit(&group, command, request.operation).await?;
             let Reply::Redriven(redriven) = reply else { return Err(unexpected(&reply)) };
-            wakes.wake(group.number(), queue);
+            self.0.wakes.wake(group.number(), queue);
             if let Some((head, _)) = split_name(&request.queue).filter(|_| redriven > 0) {
                 reopen(&self.0.node, head).await.map_err(super::failed)?;
             }
             Ok(v1::RedriveReply { redriven })
         };
-        self.0.serve(group, request, here, forward!(redrive)).await
+        on_leader!(self.redrive(request.queue), here)
     }
 
-    async fn pending(
-        &self,
-        request: Request<v1::PendingRequest>,
-    ) -> Result<Response<v1::PendingReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
+    async fn pending(&self, request: Request<v1::PendingRequest>) -> Answer<v1::PendingReply> {
         let here = |group: Group, request: v1::PendingRequest| async move {
             match shards::head(&group, &request.queue).await? {
                 Some(head) => self.pending_in_shards(head, request).await,
                 None => rows::pending(group, request).await,
             }
         };
-        self.0.serve(group, request, here, forward!(pending)).await
+        on_leader!(self.pending(request.queue), here)
     }
 
-    async fn replay(&self, request: Request<v1::ReplayRequest>) -> Result<Response<v1::ReplayReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        let wakes = self.0.wakes.clone();
-        let here = |group: Group, request| async move { rows::replay(&group, request, &wakes).await };
-        self.0.serve(group, request, here, forward!(replay)).await
+    async fn replay(&self, request: Request<v1::ReplayRequest>) -> Answer<v1::ReplayReply> {
+        let here = async |group, request| rows::replay(&group, request, &self.0.wakes).await;
+        on_leader!(self.replay(request.queue), here)
     }
 
-    async fn purge(&self, request: Request<v1::PurgeRequest>) -> Result<Response<v1::PurgeReply>, Status> {
-        let group = self.0.node.group_of(&request.get_ref().queue);
-        self.0.serve(group, request, rows::purge, forward!(purge)).await
+    async fn purge(&self, request: Request<v1::PurgeRequest>) -> Answer<v1::PurgeReply> {
+        on_leader!(self.purge(request.queue), rows::purge)
     }
 
     type PutStreamStream = stream::Replies<v1::PutReply>;
 
-    async fn put_stream(
-        &self,
-        request: Request<Streaming<v1::PutRequest>>,
-    ) -> Result<Response<Self::PutStreamStream>, Status> {
+    async fn put_stream(&self, request: Request<Streaming<v1::PutRequest>>) -> Answer<Self::PutStreamStream> {
         stream::put(&self.0, request).await
     }
 
     type ConsumeStream = stream::Replies<v1::ConsumeReply>;
 
-    async fn consume(
-        &self,
-        request: Request<Streaming<v1::ConsumeRequest>>,
-    ) -> Result<Response<Self::ConsumeStream>, Status> {
+    async fn consume(&self, request: Request<Streaming<v1::ConsumeRequest>>) -> Answer<Self::ConsumeStream> {
         stream::consume(&self.0, request).await
     }
 }

@@ -1,13 +1,10 @@
 //! The gRPC service for the records that jobs keep on the nodes.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_netproto::wire::v1::{
-    self,
-    receive_request::Content,
-    records_client::RecordsClient,
-    records_server::{Records, RecordsServer},
+    self, receive_request::Content, records_client::RecordsClient, records_server::Records,
 };
 use dolomedes_raft::{cluster::META, command::QueueState, group::Group, machine::read::QueueInfo};
 use futures_util::future::try_join_all;
@@ -16,15 +13,13 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status, Streaming, transport::Channel};
+use tonic::{Request, Response, Status, Streaming};
 
-use super::{
-    Api, MESSAGE_BYTES, export, failed,
-    jobs::{no_job, queue_name},
-    pass_stream_on, read,
-};
-use crate::jobs::{
-    Jobs, PREFIX, Part, copies, files::read_chunks, handover, holders, job_of, spec::check_name, worker,
+use super::{Answer, Api, failed, jobs::queue_name, read, there};
+use crate::{
+    jobs::{PREFIX, Part, job_of, spec::check_name, worker},
+    results::{copies, export, files::read_chunks, handover, holders},
+    rpc::no_job,
 };
 
 /// How long a hand-over may go without progress. That includes the fsync of a large file.
@@ -32,18 +27,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub(super) struct RecordService {
-    pub api: Api,
-    pub jobs: Arc<Jobs>,
-}
-
-pub(super) fn service(api: Api, jobs: Arc<Jobs>) -> RecordsServer<RecordService> {
-    RecordsServer::new(RecordService { api, jobs }).max_decoding_message_size(MESSAGE_BYTES)
-}
-
-fn client(channel: Channel) -> RecordsClient<Channel> {
-    RecordsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES)
-}
+pub(super) struct RecordService(pub Api);
 
 fn unavailable(error: anyhow::Error) -> Status {
     Status::unavailable(format!("{error:#}"))
@@ -56,30 +40,26 @@ fn given_up(error: anyhow::Error) -> Status {
 
 #[tonic::async_trait]
 impl Records for RecordService {
-    async fn list_held(
-        &self,
-        request: Request<v1::ListHeldRequest>,
-    ) -> Result<Response<v1::ListPartsReply>, Status> {
+    async fn list_held(&self, request: Request<v1::ListHeldRequest>) -> Answer<v1::ListPartsReply> {
         let here = |meta: Group, request: v1::ListHeldRequest| async move {
             meta.linearizable().await.map_err(failed)?;
-            self.api.node.update_groups().await.map_err(Status::unavailable)?;
+            self.0.node.update_groups().await.map_err(Status::unavailable)?;
             // All groups at once, or the waits for their leaders would add up to the client's timeout.
             let mut groups = Vec::new();
-            for group in self.api.node.queue_groups() {
+            for group in self.0.node.queue_groups() {
                 groups.push(self.held_in_group(group, request.node));
             }
             Ok(v1::ListPartsReply { parts: try_join_all(groups).await?.concat() })
         };
-        let there = |channel, request| async move { client(channel).list_held(request).await };
-        self.api.serve(META, request, here, there).await
+        self.0.rpc.serve(META, request, here, there!(RecordsClient.list_held)).await
     }
 
     async fn list_handed_over(
         &self,
         request: Request<v1::ListHandedOverRequest>,
-    ) -> Result<Response<v1::ListPartsReply>, Status> {
+    ) -> Answer<v1::ListPartsReply> {
         let here = |meta: Group, v1::ListHandedOverRequest { job }| async move {
-            let frontiers = self.jobs.frontiers(&job).await.map_err(failed)?.ok_or_else(|| no_job(&job))?;
+            let frontiers = self.0.jobs.frontiers(&job).await.map_err(failed)?.ok_or_else(|| no_job(&job))?;
             read(&meta, move |state| {
                 let mut parts = Vec::new();
                 for (job, (_, queue)) in frontiers.all {
@@ -99,19 +79,15 @@ impl Records for RecordService {
             })
             .await
         };
-        let there = |channel, request| async move { client(channel).list_handed_over(request).await };
-        self.api.serve(META, request, here, there).await
+        self.0.rpc.serve(META, request, here, there!(RecordsClient.list_handed_over)).await
     }
 
     type HandOverStream = ReceiverStream<Result<v1::HandOverProgress, Status>>;
 
-    async fn hand_over(
-        &self,
-        request: Request<v1::HandOverRequest>,
-    ) -> Result<Response<Self::HandOverStream>, Status> {
-        self.api.require(handover::SINCE, "handing over records").await?;
+    async fn hand_over(&self, request: Request<v1::HandOverRequest>) -> Answer<Self::HandOverStream> {
+        self.0.rpc.require(handover::SINCE, "handing over records").await?;
         let here = |request: v1::HandOverRequest| async move {
-            if !self.api.node.is_draining() {
+            if !self.0.node.is_draining() {
                 return Err(Status::unavailable(format!("node {} is not draining", request.holder)));
             }
             let part = self.part(&request.job, request.origin).await?;
@@ -120,17 +96,11 @@ impl Records for RecordService {
             tokio::spawn(self.clone().send_with_progress(request, part, updates));
             Ok(ReceiverStream::new(stream))
         };
-        let there = |channel, request| async move {
-            Ok(Response::new(pass_stream_on(client(channel).hand_over(request).await?.into_inner(), 1)))
-        };
-        self.api.serve_on(request.get_ref().holder, request, here, there).await
+        self.0.rpc.serve_on(request.get_ref().holder, request, here, there!(RecordsClient.hand_over, 1)).await
     }
 
-    async fn receive(
-        &self,
-        request: Request<Streaming<v1::ReceiveRequest>>,
-    ) -> Result<Response<v1::ReceiveReply>, Status> {
-        self.api.require(handover::SINCE, "handing over records").await?;
+    async fn receive(&self, request: Request<Streaming<v1::ReceiveRequest>>) -> Answer<v1::ReceiveReply> {
+        self.0.rpc.require(handover::SINCE, "handing over records").await?;
         // A task of its own, so that a broken connection cannot interrupt it between two steps.
         let received = tokio::spawn(self.clone().accept(request.into_inner())).await;
         received.map_err(anyhow::Error::new).flatten().map_err(given_up)?;
@@ -139,33 +109,26 @@ impl Records for RecordService {
 
     type ExportStoredStream = export::Chunks;
 
-    async fn export_stored(
-        &self,
-        request: Request<v1::ExportRequest>,
-    ) -> Result<Response<export::Chunks>, Status> {
+    async fn export_stored(&self, request: Request<v1::ExportRequest>) -> Answer<export::Chunks> {
         let here = |request: v1::ExportRequest| async move {
-            export::of_directories(self.jobs.stored(&request.name).await.map_err(given_up)?).await
+            export::of_directories(self.0.store.stored(&request.name).await.map_err(given_up)?).await
         };
-        let there = |channel, request| async move {
-            let stream = client(channel).export_stored(request).await?.into_inner();
-            Ok(Response::new(pass_stream_on(stream, export::CHUNKS_AHEAD)))
-        };
-        self.api.serve_on(request.get_ref().node, request, here, there).await
+        let there = there!(RecordsClient.export_stored, export::CHUNKS_AHEAD);
+        self.0.rpc.serve_on(request.get_ref().node, request, here, there).await
     }
 }
 
 impl RecordService {
     async fn part(&self, job: &str, origin: u64) -> Result<Part, Status> {
         let name = queue_name(job);
-        let group = self.api.node.group_of(&name);
-        let (info, _) =
-            self.api.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
+        let group = self.0.node.group_of(&name);
+        let (info, _) = self.0.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
         Ok(Part { job: (group, info.id), origin })
     }
 
     async fn held_in_group(&self, group: u32, holder: u64) -> Result<Vec<v1::JobPart>, Status> {
         let mut parts = Vec::new();
-        for info in self.api.node.queues(group, PREFIX).await.map_err(failed)? {
+        for info in self.0.node.queues(group, PREFIX).await.map_err(failed)? {
             parts.extend(self.held(group, &info, holder).await.map_err(unavailable)?);
         }
         Ok(parts)
@@ -174,11 +137,11 @@ impl RecordService {
     /// The parts of a job that `holder` has and that are not empty.
     async fn held(&self, group: u32, info: &QueueInfo, holder: u64) -> anyhow::Result<Vec<v1::JobPart>> {
         let (job, mut parts) = (info.name.trim_start_matches(PREFIX), Vec::new());
-        for origin in holders::held_by(&self.jobs.recorded_holders(job, info.id).await?, holder) {
+        for origin in holders::held_by(&self.0.store.recorded_holders(job, info.id).await?, holder) {
             let worker = worker(origin, (group, info.id));
-            let consumer = self.api.node.consumer(group, worker).await?;
+            let consumer = self.0.node.consumer(group, worker).await?;
             let Some(records @ 1..) = consumer.map(|consumer| consumer.judged_upto) else { continue };
-            let delivered = self.api.node.delivered_upto(group, worker).await?.min(records);
+            let delivered = self.0.node.delivered_upto(group, worker).await?.min(records);
             let cancelled = info.state == QueueState::Cancelled;
             parts.push(v1::JobPart { job: job.to_owned(), origin, holder, records, delivered, cancelled });
         }
@@ -209,20 +172,20 @@ impl RecordService {
         part: Part,
         report: watch::Sender<v1::HandOverProgress>,
     ) -> anyhow::Result<()> {
-        let own = self.api.node.number();
-        let address = self.api.address_of(*to).await.filter(|_| *to != own);
+        let own = self.0.node.number();
+        let address = self.0.rpc.address_of(*to).await.filter(|_| *to != own);
         let channel =
-            self.api.channel(*to, &address.with_context(|| format!("there is no other node {to}"))?)?;
-        let transit = self.jobs.begin_transit(job, part).await?;
-        if transit.settle().await? != own {
+            self.0.rpc.channel(*to, &address.with_context(|| format!("there is no other node {to}"))?)?;
+        let _transit = self.0.supervisor.begin_transit(job, part).await?;
+        if self.0.store.settle(job, part).await? != own {
             // An earlier call has succeeded.
             return Ok(());
         }
-        let (offer, files) = transit.offer().await?;
+        let (offer, files) = self.0.store.offer(job, part).await?;
         report.send_modify(|progress| progress.total_bytes = offer.bytes);
         let (sender, messages) = mpsc::channel(export::CHUNKS_AHEAD);
         let mut call = Request::new(ReceiverStream::new(messages));
-        self.api.vouch(call.metadata_mut());
+        self.0.rpc.vouch(call.metadata_mut());
         let progress = report.subscribe();
         let reading = tokio::task::spawn_blocking(move || {
             let send = |content| sender.blocking_send(v1::ReceiveRequest { content: Some(content) }).is_ok();
@@ -232,13 +195,13 @@ impl RecordService {
                 send(Content::Chunk(chunk))
             })
         });
-        let mut receiver = client(channel);
+        let mut receiver = RecordsClient::new(channel);
         let received = tokio::select! {
             received = receiver.receive(call) => received.map_err(|status| anyhow!("{}", status.message())),
             () = stalled(progress) => Err(anyhow!("no progress for {} s", STALL_TIMEOUT.as_secs())),
         };
         // Only the checkpoint tells the outcome, since the reply can be lost.
-        if transit.settle().await? == *to {
+        if self.0.store.settle(job, part).await? == *to {
             tracing::info!(job, origin = part.origin, to, "handed over records");
             return Ok(());
         }
@@ -249,7 +212,7 @@ impl RecordService {
     }
 
     async fn accept(self, mut messages: Streaming<v1::ReceiveRequest>) -> anyhow::Result<()> {
-        let node = &self.api.node;
+        let node = &self.0.node;
         ensure!(!node.is_draining(), "node {} is draining", node.number());
         ensure!(
             !crate::startup::worker::is_marked(node.dir().path()),
@@ -263,7 +226,7 @@ impl RecordService {
         let part =
             self.part(&offer.job, offer.origin).await.map_err(|status| anyhow!("{}", status.message()))?;
         ensure!(part.job.1 == offer.queue, "the job was deleted");
-        let transit = self.jobs.begin_transit(&offer.job, part).await?;
+        let _transit = self.0.supervisor.begin_transit(&offer.job, part).await?;
         let (sender, chunks) = mpsc::channel(export::CHUNKS_AHEAD);
         // A stream that breaks leaves the copy incomplete, which `accept` reports.
         let forward = async move {
@@ -271,7 +234,7 @@ impl RecordService {
                 && sender.send(chunk).await.is_ok()
             {}
         };
-        tokio::join!(transit.accept(offer, chunks), forward).0
+        tokio::join!(self.0.store.accept(part, offer, chunks), forward).0
     }
 }
 

@@ -15,9 +15,9 @@ use dolomedes_raft::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{Api, feed::Feeds, page, read, submit, unexpected};
+use super::{Answer, Api, feed::Feeds, page, read, submit, there, unexpected};
 
 /// Maximum number of keys per page.
 const MAX_KEYS: u32 = 1_000;
@@ -42,21 +42,19 @@ pub(super) struct CheckpointService {
 
 #[tonic::async_trait]
 impl Registry for RegistryService {
-    async fn txn(&self, request: Request<v1::TxnRequest>) -> Result<Response<v1::TxnReply>, Status> {
-        let there = |channel, request| async move { RegistryClient::new(channel).txn(request).await };
-        self.api.serve(META, request, txn, there).await
+    async fn txn(&self, request: Request<v1::TxnRequest>) -> Answer<v1::TxnReply> {
+        self.api.rpc.serve(META, request, txn, there!(RegistryClient.txn)).await
     }
 
-    async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::GetReply>, Status> {
+    async fn get(&self, request: Request<v1::GetRequest>) -> Answer<v1::GetReply> {
         let here = |group: Group, request: v1::GetRequest| async move {
             let found = read(&group, move |state| state.registry_key(&request.key)).await?;
             Ok(v1::GetReply { key: found.map(key) })
         };
-        let there = |channel, request| async move { RegistryClient::new(channel).get(request).await };
-        self.api.serve(META, request, here, there).await
+        self.api.rpc.serve(META, request, here, there!(RegistryClient.get)).await
     }
 
-    async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListReply>, Status> {
+    async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListReply> {
         let here = |group: Group, request: v1::ListRequest| async move {
             let limit = if request.limit == 0 { MAX_KEYS } else { request.limit.min(MAX_KEYS) };
             read(&group, move |state| {
@@ -70,13 +68,12 @@ impl Registry for RegistryService {
             })
             .await
         };
-        let there = |channel, request| async move { RegistryClient::new(channel).list(request).await };
-        self.api.serve(META, request, here, there).await
+        self.api.rpc.serve(META, request, here, there!(RegistryClient.list)).await
     }
 
     type WatchStream = ReceiverStream<Result<v1::WatchReply, Status>>;
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Answer<Self::WatchStream> {
         let feeds = self.feeds.clone();
         let here = |group: Group, request: v1::WatchRequest| async move {
             let from = first(&group, request.from).await?;
@@ -94,11 +91,7 @@ impl Registry for RegistryService {
             ));
             Ok(ReceiverStream::new(receiver))
         };
-        let there = |channel, request| async move {
-            let stream = RegistryClient::new(channel).watch(request).await?.into_inner();
-            Ok(Response::new(super::pass_stream_on(stream, WATCH_BUFFER)))
-        };
-        self.api.serve(META, request, here, there).await
+        self.api.rpc.serve(META, request, here, there!(RegistryClient.watch, WATCH_BUFFER)).await
     }
 }
 
@@ -243,7 +236,7 @@ impl Checkpoints for CheckpointService {
     async fn set_checkpoint(
         &self,
         request: Request<v1::SetCheckpointRequest>,
-    ) -> Result<Response<v1::SetCheckpointReply>, Status> {
+    ) -> Answer<v1::SetCheckpointReply> {
         let here = |group: Group, request: v1::SetCheckpointRequest| async move {
             let command = Command::SetCheckpoint {
                 name: request.name,
@@ -256,15 +249,13 @@ impl Checkpoints for CheckpointService {
             let Reply::Checkpoint { written, version } = reply else { return Err(unexpected(&reply)) };
             Ok(v1::SetCheckpointReply { written, version })
         };
-        let there =
-            |channel, request| async move { CheckpointsClient::new(channel).set_checkpoint(request).await };
-        self.api.serve(META, request, here, there).await
+        self.api.rpc.serve(META, request, here, there!(CheckpointsClient.set_checkpoint)).await
     }
 
     async fn get_checkpoint(
         &self,
         request: Request<v1::GetCheckpointRequest>,
-    ) -> Result<Response<v1::GetCheckpointReply>, Status> {
+    ) -> Answer<v1::GetCheckpointReply> {
         let here = |group: Group, request: v1::GetCheckpointRequest| async move {
             let look = move |state: &State<'_>| Ok((state.checkpoint(&request.name)?, state.revision()?));
             let (found, revision) = read(&group, look).await?;
@@ -276,15 +267,13 @@ impl Checkpoints for CheckpointService {
                 revision,
             }))
         };
-        let there =
-            |channel, request| async move { CheckpointsClient::new(channel).get_checkpoint(request).await };
-        self.api.serve(META, request, here, there).await
+        self.api.rpc.serve(META, request, here, there!(CheckpointsClient.get_checkpoint)).await
     }
 
     async fn checkpoint_history(
         &self,
         request: Request<v1::CheckpointHistoryRequest>,
-    ) -> Result<Response<v1::CheckpointHistoryReply>, Status> {
+    ) -> Answer<v1::CheckpointHistoryReply> {
         let here = |group: Group, request: v1::CheckpointHistoryRequest| async move {
             let limit = if request.limit == 0 { MAX_VERSIONS } else { request.limit.min(MAX_VERSIONS) };
             let page = read(&group, move |state| {
@@ -298,10 +287,7 @@ impl Checkpoints for CheckpointService {
             });
             Ok(v1::CheckpointHistoryReply { versions: page.await?.items })
         };
-        let there = |channel, request| async move {
-            CheckpointsClient::new(channel).checkpoint_history(request).await
-        };
-        self.api.serve(META, request, here, there).await
+        self.api.rpc.serve(META, request, here, there!(CheckpointsClient.checkpoint_history)).await
     }
 
     type WatchCheckpointsStream = ReceiverStream<Result<v1::WatchCheckpointsReply, Status>>;
@@ -309,7 +295,7 @@ impl Checkpoints for CheckpointService {
     async fn watch_checkpoints(
         &self,
         request: Request<v1::WatchCheckpointsRequest>,
-    ) -> Result<Response<Self::WatchCheckpointsStream>, Status> {
+    ) -> Answer<Self::WatchCheckpointsStream> {
         let feeds = self.feeds.clone();
         let here = |group: Group, request: v1::WatchCheckpointsRequest| async move {
             let from = first(&group, request.from).await?;
@@ -326,10 +312,7 @@ impl Checkpoints for CheckpointService {
             ));
             Ok(ReceiverStream::new(receiver))
         };
-        let there = |channel, request| async move {
-            let stream = CheckpointsClient::new(channel).watch_checkpoints(request).await?.into_inner();
-            Ok(Response::new(super::pass_stream_on(stream, WATCH_BUFFER)))
-        };
-        self.api.serve(META, request, here, there).await
+        let there = there!(CheckpointsClient.watch_checkpoints, WATCH_BUFFER);
+        self.api.rpc.serve(META, request, here, there).await
     }
 }

@@ -1,4 +1,4 @@
-//! Roles of access tokens: which one each RPC needs, and how a token's role is stored. A core.
+//! Roles of access tokens, and how a token's role is stored. A core.
 //!
 //! An admin token is stored under its hash. For any other, a marker replaces the last 8 of the hash's 32 bytes. A release
 //! without roles looks up only the plain hash, so it refuses a restricted token instead of granting it every right.
@@ -9,36 +9,6 @@ use dolomedes_raft::command::TokenHash;
 /// The cluster version that introduced roles.
 pub(super) const SINCE: u32 = 2;
 const MARKER_AT: usize = 24;
-
-/// Methods by service. Any that is not listed needs [`Role::Admin`].
-const METHODS: &[(Role, &str, &[&str])] = &[
-    (Role::Read, "Checkpoints", &["GetCheckpoint", "CheckpointHistory", "WatchCheckpoints"]),
-    (Role::Read, "Cluster", &["Status"]),
-    (Role::Read, "Copies", &["ListCopies", "ListStored", "ReadPart"]),
-    (Role::Read, "Explain", &["Why", "SearchNode"]),
-    (Role::Read, "GoneItems", &["ReadGone", "ReadNodeGone"]),
-    (Role::Read, "Jobs", &["ListJobs", "ShowJob", "JobOnNode", "Export"]),
-    (Role::Read, "Locks", &["DescribeLock"]),
-    (Role::Read, "Monitor", &["Health", "JobActivity"]),
-    (Role::Read, "Placement", &["GetPlacement"]),
-    (Role::Read, "Problems", &["ListProblems", "NodeProblems"]),
-    (Role::Read, "Records", &["ListHeld", "ListHandedOver", "ExportStored"]),
-    (Role::Read, "Queues", &["DescribeQueue", "ListQueues", "ListQueuesPage", "Pending", "Dead"]),
-    (Role::Read, "Registry", &["Get", "List", "Watch"]),
-    (Role::Read, "Results", &["ReadResults", "ReadNodeResults"]),
-    (Role::Read, "Rounds", &["ShowRound"]),
-    (Role::Read, "Scaling", &["GetDemand", "GetNodeLoad"]),
-    (Role::Read, "Shortfalls", &["ListShortfalls"]),
-    (Role::Read, "Times", &["ListTimes"]),
-    (Role::Write, "Checkpoints", &["SetCheckpoint"]),
-    (Role::Write, "Jobs", &["SubmitJob", "AddSeeds", "SetJobState", "UpdateJob", "DeleteJob"]),
-    (Role::Write, "Locks", &["OpenSession", "KeepAlive", "CloseSession", "Acquire", "Release"]),
-    (Role::Write, "Queues", &["CreateQueue", "ConfigureQueue", "SetQueueState", "DropQueue"]),
-    (Role::Write, "Queues", &["Put", "PutStream", "Attach", "Claim", "Renew", "Complete", "Consume"]),
-    (Role::Write, "Queues", &["Redrive", "Replay", "Purge"]),
-    (Role::Write, "Registry", &["Txn"]),
-    (Role::Write, "Rounds", &["RefreshJob"]),
-];
 
 /// What a caller may do. Each role includes those before it. The gate adds it to the extensions of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -53,14 +23,6 @@ pub enum Role {
 
 impl Role {
     pub(super) const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
-
-    /// The lowest role that may call a gRPC path.
-    pub(super) fn required_for(path: &str) -> Self {
-        let called = path.strip_prefix("/dolomedes.v1.").and_then(|rest| rest.split_once('/'));
-        let (service, method) = called.unwrap_or_default();
-        let listed = METHODS.iter().find(|(_, name, methods)| *name == service && methods.contains(&method));
-        listed.map_or(Self::Admin, |(role, ..)| *role)
-    }
 
     /// The key under which a token of this role is stored.
     pub(super) fn key(self, mut hash: TokenHash) -> TokenHash {

@@ -1,6 +1,6 @@
 //! The service that measures the demand for workers, and the gauges that publish it.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use dolomedes_netproto::wire::v1::{self, scaling_client::ScalingClient, scaling_server::Scaling};
 use dolomedes_raft::{
@@ -10,11 +10,11 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
 };
 use futures_util::future::join_all;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
-use super::{Api, failed, read};
+use super::{Answer, Api, failed, read, there};
 use crate::{
-    jobs::{Jobs, PREFIX},
+    jobs::PREFIX,
     scaling::{INTERVAL, Policy, Stabilizer},
 };
 
@@ -23,36 +23,24 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-pub(super) struct ScalingService {
-    pub(super) api: Api,
-    pub(super) jobs: Arc<Jobs>,
-}
+pub(super) struct ScalingService(pub Api);
 
 #[tonic::async_trait]
 impl Scaling for ScalingService {
-    async fn get_demand(
-        &self,
-        request: Request<v1::GetDemandRequest>,
-    ) -> Result<Response<v1::Demand>, Status> {
-        let there = |channel, request| async move { ScalingClient::new(channel).get_demand(request).await };
-        self.api.serve(META, request, |meta, _| self.measure(meta), there).await
+    async fn get_demand(&self, request: Request<v1::GetDemandRequest>) -> Answer<v1::Demand> {
+        self.0.rpc.serve(META, request, |meta, _| self.measure(meta), there!(ScalingClient.get_demand)).await
     }
 
-    async fn get_node_load(
-        &self,
-        request: Request<v1::GetNodeLoadRequest>,
-    ) -> Result<Response<v1::NodeLoad>, Status> {
-        let here = |_| std::future::ready(Ok(v1::NodeLoad { jobs: self.jobs.load() }));
-        let there =
-            |channel, request| async move { ScalingClient::new(channel).get_node_load(request).await };
-        self.api.serve_on(request.get_ref().node, request, here, there).await
+    async fn get_node_load(&self, request: Request<v1::GetNodeLoadRequest>) -> Answer<v1::NodeLoad> {
+        let here = |_| std::future::ready(Ok(v1::NodeLoad { jobs: self.0.supervisor.load() }));
+        self.0.rpc.serve_on(request.get_ref().node, request, here, there!(ScalingClient.get_node_load)).await
     }
 }
 
 impl ScalingService {
     /// Updates the gauges until the process ends. They are 0 unless this node leads group 0.
     pub(super) async fn publish(self, policy: Policy) {
-        let Some(meta) = self.api.node.group(META) else { return };
+        let Some(meta) = self.0.node.group(META) else { return };
         let gauge = |name: &'static str, help: &'static str| {
             opentelemetry::global::meter("dolomedes").u64_gauge(name).with_description(help).build()
         };
@@ -65,10 +53,10 @@ impl ScalingService {
                 desired.record(0, &[]);
                 backlog.record(0, &[]);
             } else if let Ok(demand) = self.measure(meta.clone()).await {
-                desired.record(stabilizer.observe(&demand, self.api.node.now_ms()).into(), &[]);
+                desired.record(stabilizer.observe(&demand, self.0.node.now_ms()).into(), &[]);
                 backlog.record(demand.jobs.iter().map(|job| job.backlog).sum(), &[]);
             } else {
-                stabilizer.hold(self.api.node.now_ms());
+                stabilizer.hold(self.0.node.now_ms());
             }
             dolomedes_raft::timer::next_tick(INTERVAL).await;
         }
@@ -76,7 +64,7 @@ impl ScalingService {
 
     async fn measure(&self, meta: Group) -> Result<v1::Demand, Status> {
         let mut nodes = read(&meta, |state| state.nodes()).await?;
-        nodes.retain(|node| node.wish == DesiredState::Any && self.api.node.silent(node.node) < MAX_SILENCE);
+        nodes.retain(|node| node.wish == DesiredState::Any && self.0.node.silent(node.node) < MAX_SILENCE);
         let mut jobs = self.running_jobs().await?;
         if !jobs.is_empty() {
             let asked: Vec<_> = nodes.iter().map(|node| self.load_of(node.node)).collect();
@@ -90,12 +78,12 @@ impl ScalingService {
     }
 
     async fn running_jobs(&self) -> Result<Vec<v1::JobDemand>, Status> {
-        let (node, mut jobs) = (&self.api.node, Vec::new());
+        let (node, mut jobs) = (&self.0.node, Vec::new());
         for group in node.queue_groups() {
-            let listing = self.jobs.poll_listing(group).await.map_err(failed)?;
+            let listing = self.0.jobs.poll_listing(group).await.map_err(failed)?;
             for job in listing.jobs() {
                 if job.is_running()
-                    && let Some(settings) = self.jobs.settings(&job.name, job.id).await.map_err(failed)?
+                    && let Some(settings) = self.0.jobs.settings(&job.name, job.id).await.map_err(failed)?
                 {
                     jobs.push(demand_of(&job.info, settings.per_host));
                 }

@@ -5,7 +5,7 @@ use dolomedes_raft::{cluster::META, group::Group};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Api, MESSAGE_BYTES, pass_stream_on};
+use super::{Answer, Api, there};
 use crate::snapshot::{Snapshotter, Source};
 
 /// Number of chunks that a forwarding node buffers.
@@ -20,20 +20,15 @@ pub(super) struct SnapshotService {
 impl Snapshots for SnapshotService {
     type TakeStream = ReceiverStream<Result<v1::SnapshotPart, Status>>;
 
-    async fn take(&self, request: Request<v1::TakeRequest>) -> Result<Response<Self::TakeStream>, Status> {
+    async fn take(&self, request: Request<v1::TakeRequest>) -> Answer<Self::TakeStream> {
         let taker = self.taker.clone();
         let here = |_: Group, _| async move { taker.take(Source::Cluster).await };
-        let there = |channel, request| async move {
-            let mut client = SnapshotsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
-            let stream = client.take(request).await?.into_inner();
-            Ok(Response::new(pass_stream_on(stream, CHUNKS_AHEAD)))
-        };
-        self.api.serve(META, request, here, there).await
+        self.api.rpc.serve(META, request, here, there!(SnapshotsClient.take, CHUNKS_AHEAD)).await
     }
 
     type TakeLocalStream = Self::TakeStream;
 
-    async fn take_local(&self, _: Request<v1::TakeRequest>) -> Result<Response<Self::TakeStream>, Status> {
+    async fn take_local(&self, _: Request<v1::TakeRequest>) -> Answer<Self::TakeStream> {
         // Not UNAVAILABLE: the client would try another member, whose replica the operator did not ask for.
         let taken = self.taker.take(Source::Replica).await;
         taken.map(Response::new).map_err(|status| Status::failed_precondition(status.message()))

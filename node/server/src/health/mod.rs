@@ -35,8 +35,10 @@ pub use self::{
     stall::StallDetector,
 };
 
+/// The metadata key that marks a call which has failed because a group has no quorum.
+pub const QUORUM_LOST: &str = "dolomedes-quorum-lost";
 /// Time between two rounds of probes.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+pub const INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A busy leader, or one that is handing over, can refuse a single read.
 const READ_ATTEMPTS: u32 = 4;
@@ -71,18 +73,20 @@ impl Monitor {
         Self { latest, node }
     }
 
-    pub(crate) fn current(&self) -> Arc<v1::HealthReply> {
+    /// The result of the last round of probes.
+    pub fn current(&self) -> Arc<v1::HealthReply> {
         self.latest.borrow().clone()
     }
 
-    pub(crate) fn is_spread(&self) -> bool {
+    /// Whether each group has its own voters.
+    pub fn is_spread(&self) -> bool {
         self.node.is_spread()
     }
 }
 
 /// Middleware for the gRPC API: while there is no quorum, `UNAVAILABLE` says so and names the nodes that are down.
 pub(crate) async fn explain_outage(State(monitor): State<Monitor>, request: Request, next: Next) -> Response {
-    let public = request.uri().path().starts_with("/dolomedes.v1.");
+    let public = request.uri().path().starts_with("/dolomedes.");
     let response = next.run(request).await;
     if public
         && let Some(status) = Status::from_header_map(response.headers())
@@ -90,7 +94,9 @@ pub(crate) async fn explain_outage(State(monitor): State<Monitor>, request: Requ
     {
         let health = monitor.current();
         if health.groups.iter().any(|group| !group.quorum) {
-            return Status::unavailable(health.summary.clone()).into_http();
+            let mut status = Status::unavailable(health.summary.clone());
+            status.metadata_mut().insert(QUORUM_LOST, 1.into());
+            return status.into_http();
         }
     }
     response

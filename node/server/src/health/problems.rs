@@ -114,6 +114,11 @@ pub fn describe_snapshots(schedule: v1::SnapshotSchedule) -> String {
     format!("last snapshot: {} ago", humantime::format_duration(Duration::from_secs(age / 1_000)))
 }
 
+/// A problem that `node` has found. `job` is empty if it concerns none.
+pub(crate) fn found_by(node: u64, kind: &str, job: &str, cause: String) -> v1::Problem {
+    v1::Problem { kind: kind.to_owned(), job: job.to_owned(), cause, nodes: vec![node], ..Default::default() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,7 +14,7 @@ pub struct StallDetector {
 
 impl StallDetector {
     /// Whether commands keep waiting although they need no other node. Call it once per [`super::INTERVAL`].
-    pub(crate) fn observe(&mut self, group: &GroupMetrics) -> bool {
+    pub fn observe(&mut self, group: &GroupMetrics) -> bool {
         let waiting = group.leads && group.voters.len() == 1 && group.queued_bytes > 0;
         self.stuck = if waiting && group.applied == self.applied { self.stuck.saturating_add(1) } else { 0 };
         self.applied = group.applied;

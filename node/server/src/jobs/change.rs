@@ -2,57 +2,31 @@
 
 use anyhow::{Context as _, ensure};
 use dolomedes_crawl::middleware::spec::refuse_files;
-use dolomedes_options::{JobOptions, redact};
+use dolomedes_options::{JobOptions, declaration::updatable, redact};
 use dolomedes_sink::sink::replace_sinks;
 use serde_json::{Map, Value};
 
 use super::spec::{Spec, newest_option, set_options};
 
-/// The options that can change after a job is submitted, with the cluster version that allows it.
-pub const UPDATABLE: [(&str, u32); 25] = [
-    ("delay", 2),
-    ("per-host", 2),
-    ("concurrency", 2),
-    ("max-pages", 2),
-    ("max-bytes", 2),
-    ("max-pages-per-host", 2),
-    ("max-bytes-per-host", 2),
-    ("header", 3),
-    ("proxy", 3),
-    ("middleware", 3),
-    ("allow-net", 3),
-    ("sink", 3),
-    ("exclude", 3),
-    ("every", 3),
-    ("change-by", 3),
-    ("only-changes", 3),
-    ("accept-gone", 4),
-    ("full", 4),
-    ("copies", 4),
-    ("max-validator-age", 4),
-    ("priority", 4),
-    ("politeness-per-job", 4),
-    ("schedule", 4),
-    ("timezone", 4),
-    ("expire-after", 4),
-];
-/// Those without a default to return to: sinks would lose records, excluded links are forgotten, and that of copies
+/// The options without a default to return to: sinks would lose records, excluded links are forgotten, and that of copies
 /// depends on the cluster.
 pub const NOT_UNSETTABLE: [&str; 3] = ["sink", "exclude", "copies"];
 
 /// Changed options by name. A null restores the default.
-pub(crate) struct Changes(Map<String, Value>);
+pub struct Changes(Map<String, Value>);
 
 impl Changes {
-    pub(crate) fn parse(json: &str) -> anyhow::Result<Self> {
+    /// Reads a JSON object, and refuses the options that cannot be updated.
+    pub fn parse(json: &str) -> anyhow::Result<Self> {
         let changes: Map<String, Value> =
             serde_json::from_str(json).context("the options are not a JSON object")?;
+        let names = Vec::from_iter(updatable().map(|(name, _)| name));
         for (key, value) in &changes {
             ensure!(
-                UPDATABLE.iter().any(|(name, _)| name == key),
+                names.contains(key),
                 "`{}` cannot be updated; these options can: {}",
                 redact::excerpt(key),
-                UPDATABLE.map(|(name, _)| name).join(", ")
+                names.join(", ")
             );
             ensure!(
                 !(value.is_null() && NOT_UNSETTABLE.contains(&key.as_str())),
@@ -67,12 +41,8 @@ impl Changes {
     }
 
     /// The cluster version that the changes need, and the option that needs it.
-    pub(crate) fn since(&self) -> Option<(u32, &'static str)> {
-        UPDATABLE
-            .iter()
-            .filter(|(name, _)| self.0.contains_key(*name))
-            .map(|&(name, since)| (since, name))
-            .max()
+    pub(crate) fn since(&self) -> Option<(u32, String)> {
+        updatable().filter(|(name, _)| self.has(name)).map(|(name, since)| (since, name)).max()
     }
 
     pub(crate) fn has(&self, option: &str) -> bool {
@@ -85,7 +55,7 @@ impl Changes {
     }
 
     /// The changed options alone.
-    pub(crate) fn given(&self) -> anyhow::Result<JobOptions> {
+    pub fn given(&self) -> anyhow::Result<JobOptions> {
         let mut given = self.0.clone();
         given.retain(|_, value| !value.is_null());
         Spec::options(&serde_json::to_string(&given)?)

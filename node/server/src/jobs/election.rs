@@ -10,7 +10,7 @@ const ELECTION_DEADLINE: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Repeats an idempotent call during an election or a transfer of the leadership.
-pub(super) async fn despite_election<T, F>(call: impl Fn() -> F) -> Result<T, SubmitError>
+pub(crate) async fn despite_election<T, F>(call: impl Fn() -> F) -> Result<T, SubmitError>
 where
     F: Future<Output = Result<T, SubmitError>>,
 {

@@ -1,14 +1,22 @@
 //! A *frontier* is a queue with the URLs of a job: the job's own queue `NAME`, or each of its shards `NAME#GROUP`.
 
-use std::{fmt, ops::Deref, sync::Arc};
+use std::{fmt, ops::Deref, sync::Arc, time::Duration};
 
 use dolomedes_raft::{
-    command::shards::{Query, SEPARATOR, shard_name},
+    cluster::ClusterNode,
+    command::shards::{Action, Query, SEPARATOR, shard_name},
     group::SubmitError,
     machine::read::QueueInfo,
+    shards::coordinate,
 };
+use tokio::time::timeout;
 
-use super::{JobId, Jobs, PREFIX};
+use super::{Catalog, JobId, PREFIX};
+
+/// Rounds that bring a change to all shards and their state back to the head.
+const SETTLING_ROUNDS: usize = 3;
+/// How long a call waits for that.
+const SETTLING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The job of a shard `NAME#GROUP`. Any other name is returned unchanged.
 pub fn job_of(name: &str) -> &str {
@@ -16,7 +24,7 @@ pub fn job_of(name: &str) -> &str {
 }
 
 /// The name of a job or of one of its shards, as in directories and on the wire. Cheap to clone.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FrontierName {
     text: Arc<str>,
     job_len: usize,
@@ -79,7 +87,7 @@ pub(crate) struct Frontiers {
     pub all: Vec<(FrontierName, JobId)>,
 }
 
-impl Jobs {
+impl Catalog {
     /// Needs only the job's own group. `None` if there is no such job.
     pub(crate) async fn frontiers(&self, job: &str) -> Result<Option<Frontiers>, SubmitError> {
         let queue = format!("{PREFIX}{job}");
@@ -96,4 +104,23 @@ impl Jobs {
         }
         Ok(Some(Frontiers { info, all }))
     }
+}
+
+/// Brings a change of the head `queue` to its shards at once. Its coordinator does so anyway, and reaches those that are down.
+pub(crate) async fn settle(node: &ClusterNode, queue: &str) {
+    let rounds = async {
+        for _ in 0..SETTLING_ROUNDS {
+            if coordinate(node, node.group_of(queue), queue).await == Some(true) {
+                return;
+            }
+        }
+    };
+    let _ = timeout(SETTLING_TIMEOUT, rounds).await;
+}
+
+/// Keeps the head `queue` from counting as finished until its shards were checked again. Call it after giving a shard work.
+pub(crate) async fn reopen(node: &ClusterNode, queue: &str) -> Result<(), SubmitError> {
+    let group = node.group_of(queue);
+    let Some(head) = node.shard_report(group, Query::of(queue)).await?.head else { return Ok(()) };
+    node.submit(group, Action::Reopen(()).to_command(queue, head.id)).await.map(drop)
 }

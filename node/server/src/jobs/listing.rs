@@ -9,7 +9,7 @@ use std::{
 use dolomedes_raft::{command::QueueState, group::SubmitError, machine::read::QueueInfo};
 use tokio::time::Instant;
 
-use super::{FrontierName, JobId, Jobs, PREFIX};
+use super::{Catalog, FrontierName, JobId, PREFIX};
 
 /// The queues of a group's jobs.
 #[derive(Clone, Default)]
@@ -83,7 +83,7 @@ impl Listings {
     }
 }
 
-impl Jobs {
+impl Catalog {
     /// Has the jobs of `group` read again without waiting for the next poll.
     pub(crate) fn poll_now(&self, group: u32) {
         self.listings.lock().entry(group).or_default().asks_leader = true;

@@ -12,6 +12,8 @@ use dolomedes_sink::sink::{RemoteSink, SinkPattern};
 use ipnet::IpNet;
 use url::Url;
 
+use crate::health::problems::{POLICY, found_by};
+
 /// In the data directory of a node that has had a policy.
 const MARKER: &str = "POLICY";
 const HEADING: &str = "Job policy";
@@ -40,9 +42,22 @@ pub struct PolicyFlags {
 
 impl PolicyFlags {
     /// Allows these networks and proxies, and no remote sink.
-    pub(crate) fn only(allow_job_net: Vec<IpNet>, allow_job_proxy: Vec<String>) -> Self {
+    pub fn only(allow_job_net: Vec<IpNet>, allow_job_proxy: Vec<String>) -> Self {
         Self { restrict_jobs: true, allow_job_net, allow_job_proxy, ..Self::default() }
     }
+}
+
+/// An option that a [`Policy`] refuses.
+#[derive(Debug, thiserror::Error)]
+#[error("the node's job policy does not allow {subject}; {remedy}")]
+pub struct Forbidden {
+    /// What the job has asked for.
+    pub subject: String,
+    remedy: String,
+}
+
+fn forbidden(subject: String, remedy: &str) -> Forbidden {
+    Forbidden { subject, remedy: remedy.to_owned() }
 }
 
 /// The operator's limits on jobs. The default has none.
@@ -58,7 +73,7 @@ pub struct Policy {
     /// The browsers that the node's jobs share.
     pub browsers: Browsers,
     /// The limits of hosts that its jobs and scrapes share.
-    pub(crate) hosts: dolomedes_crawl::politeness::shared::SharedHosts,
+    pub hosts: dolomedes_crawl::politeness::shared::SharedHosts,
 }
 
 impl Policy {
@@ -89,7 +104,7 @@ impl Policy {
     }
 
     /// Notes in the data directory that this node has a policy.
-    pub(super) fn remember(&self, dir: &Path) {
+    pub(crate) fn remember(&self, dir: &Path) {
         let text = b"this node has run with a job policy; health warns if it starts without one\n";
         if self.restricted
             && !dir.join(MARKER).exists()
@@ -100,18 +115,14 @@ impl Policy {
     }
 
     /// Reports a node that had a policy, and runs without one.
-    pub(super) fn problem(&self, node: &ClusterNode) -> Option<v1::Problem> {
+    pub(crate) fn problem(&self, node: &ClusterNode) -> Option<v1::Problem> {
         let marker = node.dir().path().join(MARKER);
-        (!self.restricted && marker.exists()).then(|| v1::Problem {
-            kind: crate::health::problems::POLICY.to_owned(),
-            cause: format!(
-                "node {} was started without its policy flags; restart it with them, or delete `{}`",
-                node.number(),
-                marker.display()
-            ),
-            nodes: vec![node.number()],
-            ..Default::default()
-        })
+        let cause = format!(
+            "node {} was started without its policy flags; restart it with them, or delete `{}`",
+            node.number(),
+            marker.display()
+        );
+        (!self.restricted && marker.exists()).then(|| found_by(node.number(), POLICY, "", cause))
     }
 
     /// Logs a warning if jobs have no limits.
@@ -126,7 +137,7 @@ impl Policy {
     }
 
     /// Refuses options that jobs may not use.
-    pub(crate) fn check(&self, options: &JobOptions) -> anyhow::Result<()> {
+    pub fn check(&self, options: &JobOptions) -> anyhow::Result<()> {
         if !self.restricted {
             return Ok(());
         }
@@ -136,7 +147,10 @@ impl Policy {
         for net in &options.network.allow_net {
             ensure!(
                 self.nets.iter().any(|allowed| allowed.contains(net)),
-                "the node's job policy does not allow --allow-net {net}; an operator can add --allow-job-net {net}"
+                forbidden(
+                    format!("--allow-net {net}"),
+                    &format!("an operator can add --allow-job-net {net}")
+                )
             );
         }
         self.check_proxies(&options.network)
@@ -160,13 +174,13 @@ impl Policy {
         match sink.credentials() {
             _ if among(&self.credentials_for) => Ok(()),
             None if self.sinks.as_deref().is_none_or(among) => Ok(()),
-            None => bail!(
-                "the node's job policy does not allow --sink `{name}`; an operator can add it with --allow-job-sink"
-            ),
-            Some(credentials) => bail!(
-                "the node's job policy does not allow --sink `{name}` to use the node's {credentials}; an operator can \
-                 add it with --credentials-for"
-            ),
+            None => {
+                bail!(forbidden(format!("--sink `{name}`"), "an operator can add it with --allow-job-sink"))
+            }
+            Some(credentials) => bail!(forbidden(
+                format!("--sink `{name}` to use the node's {credentials}"),
+                "an operator can add it with --credentials-for"
+            )),
         }
     }
 
@@ -180,12 +194,14 @@ impl Policy {
             let endpoint = endpoint(&url);
             ensure!(
                 allowed.contains(&endpoint),
-                "the node's job policy does not allow the proxy {endpoint}; an operator can add it with --allow-job-proxy"
+                forbidden(format!("the proxy {endpoint}"), "an operator can add it with --allow-job-proxy")
             );
             ensure!(
                 url.host_str().is_some_and(|host| names.get(host).is_none()),
-                "the node's job policy does not allow --resolve to change the address of the proxy {endpoint}; remove \
-                 that mapping"
+                forbidden(
+                    format!("--resolve to change the address of the proxy {endpoint}"),
+                    "remove that mapping"
+                )
             );
         }
         Ok(())

@@ -10,8 +10,9 @@ use dolomedes_options::{Cron, cron};
 use dolomedes_raft::group::SubmitError;
 use tokio::time::Instant;
 
-use super::{JobId, Jobs, PREFIX, Spec, admission::DEFAULT_PRIORITY, job_of};
+use super::{Catalog, JobId, PREFIX, Spec, job_of};
 
+pub(crate) const DEFAULT_PRIORITY: u32 = 5;
 /// How long settings are remembered, in case an update does not reach this node.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
@@ -47,7 +48,7 @@ impl Settings {
 
 /// Has at most one entry for each listed job and shard.
 #[derive(Default)]
-pub(super) struct Cache(Mutex<Known>);
+pub(crate) struct Cache(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
@@ -67,12 +68,12 @@ impl Cache {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn retain(&self, is_listed: impl Fn(JobId) -> bool) {
+    pub(crate) fn retain(&self, is_listed: impl Fn(JobId) -> bool) {
         self.lock().entries.retain(|id, _| is_listed(*id));
     }
 }
 
-impl Jobs {
+impl Catalog {
     /// The settings of a job or shard, which may be old if its group is unavailable. `None` if the job has been deleted.
     pub(crate) async fn settings(&self, name: &str, id: JobId) -> Result<Option<Arc<Settings>>, SubmitError> {
         let known = self.settings.lock().entries.get(&id).map(|it| (it.settings.clone(), it.read_at));
@@ -108,7 +109,7 @@ impl Jobs {
     }
 
     /// As [`Self::settings`], without a read.
-    pub(super) fn known_settings(&self, id: JobId) -> Option<Arc<Settings>> {
+    pub(crate) fn known_settings(&self, id: JobId) -> Option<Arc<Settings>> {
         Some(self.settings.lock().entries.get(&id)?.settings.clone())
     }
 

@@ -15,7 +15,7 @@ use dolomedes_raft::{
 use futures_util::future::try_join_all;
 
 /// `info` was read first, so the account of a job that has ended there is final.
-pub(crate) async fn of_job(node: &ClusterNode, info: &QueueInfo) -> Result<v1::ShortfallList, SubmitError> {
+pub async fn of_job(node: &ClusterNode, info: &QueueInfo) -> Result<v1::ShortfallList, SubmitError> {
     if node.cluster_version() < SINCE {
         return Ok(v1::ShortfallList::default());
     }

@@ -17,9 +17,11 @@ use serde_json::{Map, Value};
 /// The name prefix of job queues.
 pub const PREFIX: &str = "job/";
 /// The name prefix of the checkpoints of pending webhooks. They are not under their jobs' names, so that all can be listed.
-pub(crate) const WEBHOOK_PREFIX: &str = "job-webhook/";
+pub const WEBHOOK_PREFIX: &str = "job-webhook/";
+/// After this many attempts, a webhook is given up.
+pub const MAX_WEBHOOK_ATTEMPTS: u32 = 32;
 /// Maximum size of a job's CA certificates.
-const MAX_CA_BYTES: usize = 256 << 10;
+pub const MAX_CA_BYTES: usize = 256 << 10;
 /// The replicated definition of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -69,6 +71,7 @@ impl Spec {
             "--sink - works only with `crawl`; use another sink, or `job export`"
         );
         let version = newest_option(&options)?.map_or(1, |(version, _)| version);
+        let ca = without_private_keys(&ca);
         Ok(Self { version, seeds, options, ca, hash_seed: random_seed()?, created_ms: None })
     }
 
@@ -138,7 +141,7 @@ impl Spec {
     pub(crate) fn default_copies(&mut self, copies: Option<u32>) {
         if self.options.copies.is_none() && copies.is_some() {
             self.options.copies = copies;
-            self.version = self.version.max(super::copies::SINCE);
+            self.version = self.version.max(dolomedes_raft::command::requeue::SINCE);
         }
     }
 
@@ -163,12 +166,8 @@ impl Spec {
 }
 
 /// The options that are set, by name.
-pub(crate) fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
-    let mut map: Map<String, Value> = serde_json::from_value(serde_json::to_value(options)?)?;
-    map.retain(|_, value| {
-        !matches!(value, Value::Null | Value::Bool(false)) && !value.as_array().is_some_and(Vec::is_empty)
-    });
-    Ok(map)
+pub fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
+    Ok(serde_json::from_value(serde_json::to_value(options)?)?)
 }
 
 /// The cluster version and name of the newest option that is set.
@@ -187,9 +186,29 @@ pub fn check_name(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether a stored webhook will be tried again.
+pub(crate) fn is_webhook_pending(stored: &[u8]) -> bool {
+    let webhook: Value = serde_json::from_slice(stored).unwrap_or_default();
+    webhook["attempts"].as_u64().is_some_and(|attempts| attempts < MAX_WEBHOOK_ATTEMPTS.into())
+}
+
+/// A server's PEM file often has its key too, which must not reach the cluster's state.
+fn without_private_keys(pem: &str) -> String {
+    let is_key = |block: &&str| block.lines().next().is_some_and(|label| label.contains("PRIVATE KEY-----"));
+    Vec::from_iter(pem.split("-----BEGIN ").filter(|block| !is_key(block))).join("-----BEGIN ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_spec_keeps_certificates_but_no_keys() {
+        let block = |label| format!("-----BEGIN {label}-----\r\nAAAA\r\n-----END {label}-----\r\n");
+        let pem = ["PRIVATE KEY", "CERTIFICATE", "EC PRIVATE KEY", "CERTIFICATE"].map(block).concat();
+        let spec = Spec::new(&["http://a.test/".into()], JobOptions::default(), pem).unwrap();
+        assert_eq!(spec.ca, block("CERTIFICATE").repeat(2));
+    }
 
     #[test]
     fn options_are_the_flags_of_crawl_and_others_are_refused() {

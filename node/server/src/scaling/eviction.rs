@@ -12,10 +12,10 @@ use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use super::INTERVAL;
-use crate::jobs::{Jobs, requeue};
+use crate::results::{Store, requeue};
 
 /// Runs on every node, and acts while the node leads group 0.
-pub async fn evict_workers(node: Arc<ClusterNode>, jobs: Arc<Jobs>, after: Duration) {
+pub async fn evict_workers(node: Arc<ClusterNode>, store: Arc<Store>, after: Duration) {
     let Some(meta) = node.group(META) else { return };
     // A worker's silence counts only from when this leader first saw it as a member.
     let mut first_seen = BTreeMap::new();
@@ -27,7 +27,7 @@ pub async fn evict_workers(node: Arc<ClusterNode>, jobs: Arc<Jobs>, after: Durat
             if node.silent(id).min(first_seen.entry(id).or_insert_with(Instant::now).elapsed()) < after {
                 continue;
             }
-            match evict(&meta, &jobs, id).boxed().await {
+            match evict(&meta, &store, id).boxed().await {
                 Ok(requeued) => tracing::warn!(worker = id, requeued, "removed a silent worker"),
                 Err(error) => tracing::error!(
                     error = format!("{error:#}"),
@@ -48,10 +48,10 @@ async fn workers(meta: &Group) -> anyhow::Result<Vec<u64>> {
 }
 
 /// Requeues before the removal, so that no job seems finished after it, and again in case the worker came back meanwhile.
-async fn evict(meta: &Group, jobs: &Arc<Jobs>, node: u64) -> anyhow::Result<u64> {
-    let _turn = jobs.copying.turn.lock().await;
-    let before = requeue::pages_of(jobs, meta, node).await?;
+async fn evict(meta: &Group, store: &Arc<Store>, node: u64) -> anyhow::Result<u64> {
+    let _turn = store.copying.turn.lock().await;
+    let before = requeue::pages_of(store, meta, node).await?;
     meta.submit(Command::RemoveNode { node }).await?;
-    let after = requeue::pages_of(jobs, meta, node).await?;
-    Ok(if jobs.copies().is_some() { after } else { before + after })
+    let after = requeue::pages_of(store, meta, node).await?;
+    Ok(if store.copies().is_some() { after } else { before + after })
 }

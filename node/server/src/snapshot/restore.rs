@@ -25,8 +25,9 @@ use super::{
     store::SnapshotStore,
 };
 use crate::{
-    jobs::{PREFIX, keep_leftovers, requeue},
+    jobs::PREFIX,
     keys::{Keys, random},
+    results::{keep_leftovers, requeue},
 };
 
 /// Number of files to prefetch.

@@ -14,14 +14,15 @@ use prost::Message as _;
 use tokio::time::Instant;
 
 use super::{Manifest, SnapshotStore};
-use crate::jobs::{
-    PREFIX,
-    copies::{
-        self,
-        plan::{View, at_cut},
-        records,
+use crate::{
+    jobs::{PREFIX, job_of},
+    results::{
+        copies,
+        copies::{
+            plan::{View, at_cut},
+            records,
+        },
     },
-    job_of,
 };
 
 /// In the folder of a snapshot: its [`Index`].

@@ -17,7 +17,7 @@ use dolomedes_telemetry::notice;
 use tonic::Status;
 
 use super::{Options, member};
-use crate::{api::CALLER_REMOVED, jobs::Jobs, keys::Keys};
+use crate::{keys::Keys, supervisor::Supervisor};
 
 /// Marks the directory of a worker.
 const WORKER: &str = "WORKER";
@@ -128,7 +128,7 @@ fn reset(dir: &Path, marker: &str) -> anyhow::Result<()> {
     DataDir::clear(dir, |_| Ok(()))?;
     // Otherwise the new node moves them aside.
     if marker == LEFT {
-        crate::jobs::remove_directories(dir)?;
+        crate::results::remove_directories(dir)?;
     }
     for name in dolomedes_storage::layout::TLS_FILES.into_iter().chain(["NODE"]) {
         match fs::remove_file(dir.join(name)) {
@@ -145,9 +145,9 @@ fn reset(dir: &Path, marker: &str) -> anyhow::Result<()> {
 }
 
 /// Stops crawling, and leaves the cluster unless that would lose records.
-pub async fn leave(node: &ClusterNode, jobs: &Jobs) {
+pub async fn leave(node: &ClusterNode, supervisor: &Supervisor) {
     let id = node.number();
-    if let Err(error) = prepare_departure(node, jobs).await {
+    if let Err(error) = prepare_departure(node, supervisor).await {
         notice!(
             "worker {id} stays a member: {error:#}; start it again, or run `dolomedes cluster remove {id}` to have its \
              pages fetched again"
@@ -166,8 +166,8 @@ pub async fn leave(node: &ClusterNode, jobs: &Jobs) {
     }
 }
 
-async fn prepare_departure(node: &ClusterNode, jobs: &Jobs) -> anyhow::Result<()> {
-    let delivered = tokio::time::timeout(DELIVERY_TIMEOUT, jobs.deliver_all()).await;
+async fn prepare_departure(node: &ClusterNode, supervisor: &Supervisor) -> anyhow::Result<()> {
+    let delivered = tokio::time::timeout(DELIVERY_TIMEOUT, supervisor.deliver_all()).await;
     delivered.ok().context("the sinks or the cluster did not answer in time")??;
     Ok(file::replace(&node.dir().path().join(LEAVING), b"the next start joins as a new node\n")?)
 }
@@ -196,7 +196,7 @@ async fn remove_self(dir: &DataDir, more_members: &[String]) -> anyhow::Result<(
     match Client::new(&Vec::from_iter(members), options)?.remove_node(worker.node, true).await {
         Ok(_) => {}
         // An earlier attempt succeeded, so the certificate is no longer accepted.
-        Err(ClientError::Refused(status)) if status.message() == CALLER_REMOVED => {}
+        Err(ClientError::Refused(status)) if status.code() == tonic::Code::PermissionDenied => {}
         Err(error) => return Err(error.into()),
     }
     fs::rename(path.join(LEAVING), path.join(LEFT))?;

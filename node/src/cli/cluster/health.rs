@@ -12,7 +12,7 @@ use dolomedes_netproto::wire::{
     v1::{self, monitor_client::MonitorClient},
 };
 use dolomedes_server::health::{
-    NO_QUORUM, STARTING,
+    QUORUM_LOST, STARTING,
     problems::{NO_SEED, describe, describe_snapshots},
 };
 use tonic::{Code, Status};
@@ -106,7 +106,7 @@ pub(in crate::cli) async fn fetch(client: &Client) -> Result<v1::HealthReply, Cl
             Ok(reply) if reply.get_ref().groups.is_empty() => Err(Status::unavailable(STARTING)),
             Ok(reply) => Ok(reply.into_inner()),
             // Tokens cannot be verified without a quorum, so that error is itself the health report.
-            Err(status) if status.message().starts_with(NO_QUORUM) => {
+            Err(status) if status.metadata().contains_key(QUORUM_LOST) => {
                 Ok(not_ready(status.message().to_owned()))
             }
             Err(status) => Err(status),

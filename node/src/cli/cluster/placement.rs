@@ -9,6 +9,7 @@ use dolomedes_netproto::wire::{
     v1::{self, PlacementMode, placement_client::PlacementClient},
 };
 use dolomedes_raft::command::placement::MAX_GROUPS;
+use dolomedes_rpc::call;
 use serde_json::{Value, json};
 
 use crate::cli::{optional, to::To};
@@ -43,9 +44,7 @@ enum Mode {
 pub(super) async fn run(args: PlacementArgs) -> anyhow::Result<String> {
     let client = args.to.client()?;
     if let Some(groups) = args.groups {
-        let call = |connection| async move {
-            PlacementClient::new(connection).set_placement(v1::SetPlacementRequest { mode: 0, groups }).await
-        };
+        let call = |to| call!(to, PlacementClient.set_placement(v1::SetPlacementRequest { mode: 0, groups }));
         client.with_members(call).await?;
     }
     let mut status = match args.mode {

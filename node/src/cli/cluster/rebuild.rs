@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_netproto::wire::v1::{self, cluster_client::ClusterClient};
+use dolomedes_rpc::call;
 use dolomedes_storage::directory::DataDir;
 use serde_json::json;
 
@@ -30,9 +31,7 @@ pub(super) async fn run(
     RebuildArgs { group, data_dir, dry_run, json }: RebuildArgs,
 ) -> anyhow::Result<String> {
     let client = To::local(data_dir.clone()).client()?;
-    let call = |connection| async move {
-        ClusterClient::new(connection).status(v1::StatusRequest { local: true }).await
-    };
+    let call = |to| call!(to, ClusterClient.status(v1::StatusRequest { local: true }));
     let local = client.with_members(call).await?.into_inner();
     let node = local.answered_by;
     let is_own = DataDir::look(&data_dir)?.is_some_and(|identity| identity.node_id == node);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use clap::Args;
 use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_server::jobs::copies::{
+use dolomedes_server::results::copies::{
     list,
     plan::{View, head},
 };

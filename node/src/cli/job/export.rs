@@ -11,13 +11,8 @@ use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, records_client::RecordsClient},
 };
-use dolomedes_server::{
-    health::NO_QUORUM,
-    jobs::{
-        copies,
-        export::{self, INCOMPLETE},
-    },
-};
+use dolomedes_rpc::call;
+use dolomedes_server::results::{copies, export, export::INCOMPLETE};
 use dolomedes_sink::sink::OutDir;
 use futures_util::{Stream, StreamExt as _};
 use indicatif::{HumanBytes, HumanCount};
@@ -229,12 +224,10 @@ async fn sources(
             };
             return Ok((Some(job), client.status().await?.nodes.into_iter().map(down).collect()));
         }
-        Err(error @ ClientError::NoAnswer { .. }) if partial || error.to_string().contains(NO_QUORUM) => {
-            error
-        }
+        Err(error @ ClientError::NoAnswer { .. }) => error,
         Err(error) => return Err(error.into()),
     };
-    let advice = "without a quorum, pass --partial and the --data-dir of a node that is up";
+    let advice = "if the cluster has lost its quorum, pass --partial and the --data-dir of a node that is up";
     let nodes = if partial {
         health::fetch(client).await.map(|health| health.nodes).unwrap_or_default()
     } else {
@@ -246,11 +239,8 @@ async fn sources(
 
 /// The parts that have changed their holder. A release without this call has none.
 async fn handed_over(client: &Client, job: &str) -> anyhow::Result<Vec<v1::JobPart>> {
-    let call = |connection| async move {
-        RecordsClient::new(connection)
-            .list_handed_over(v1::ListHandedOverRequest { job: job.to_owned() })
-            .await
-    };
+    let call =
+        |to| call!(to, RecordsClient.list_handed_over(v1::ListHandedOverRequest { job: job.to_owned() }));
     match client.with_members(call).await {
         Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(Vec::new()),
         reply => Ok(reply?.into_inner().parts),

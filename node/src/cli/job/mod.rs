@@ -1,6 +1,5 @@
 //! `dolomedes job …`: manages cluster crawl jobs.
 
-mod closed;
 mod copies;
 mod export;
 mod file;
@@ -18,8 +17,12 @@ use clap::{Args, Subcommand};
 use dolomedes_document::url::ScopeKind;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_options::{JobOptions, options::MergeDefaults as _};
+use dolomedes_rpc::{
+    describe::MAX_TIMEOUT_MS,
+    ext::{DescribeJobRequest, JobView},
+};
 
-use super::{Exit, Usage, problems, to::To};
+use super::{Exit, Usage, to::To};
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -207,7 +210,9 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
         }
         JobCommand::Show { to, name, json } => {
             let client = to.client()?;
-            let shown = show::fetch_status(&client, &name).await?;
+            let request = DescribeJobRequest { with_problems: true, ..show::with_nodes(&name) };
+            let mut shown = show::fetch(&client, request).await?;
+            shown.completeness.get_or_insert_default();
             say(&if json { show::json(&shown).to_string() } else { show::text(&shown) })
         }
         JobCommand::Wait { to, name, strict, json } => wait(&to.client()?, &name, json, strict, None).await,
@@ -339,30 +344,32 @@ async fn wait(
         };
         missing_copies.iter().for_each(|line| eprintln!("warning: {line}"));
     }
-    let nodes = match job.state() {
-        // The nodes report the cause.
-        v1::JobState::Failed => show::on_nodes(client, name, 0).await?,
-        _ => Vec::new(),
+
+    let finished = job.state() == v1::JobState::Finished;
+    let counts = job.counts.unwrap_or_default();
+    // The nodes report the cause of a failure.
+    let with_all_nodes = job.state() == v1::JobState::Failed;
+    let with_problems = !finished || counts.pages == 0;
+    let request = DescribeJobRequest {
+        with_all_nodes,
+        with_problems,
+        timeout_ms: MAX_TIMEOUT_MS,
+        ..show::with_nodes(name)
     };
-    let unsuccessful =
-        job.state() != v1::JobState::Finished || job.counts.is_some_and(|counts| counts.pages == 0);
-    let report = if unsuccessful { problems::fetch(client).await } else { v1::ProblemReport::default() };
-    let completeness = match show::completeness(client, name).await {
-        Err(error) if strict => return Err(error),
-        known => Some(known.unwrap_or_default()),
-    };
-    let times = times::fetch(client, name).await.remove(name);
-    let shown = show::JobView {
-        nodes,
-        completeness,
-        times,
-        ..show::JobView::of(client, job, &report.problems).await
-    };
+    let mut shown = JobView { job: Some(job), ..show::fetch(client, request).await? };
+    if !with_all_nodes {
+        shown.nodes.clear();
+    }
+    if strict && shown.completeness.is_none() {
+        let remedy = if shown.warnings.is_empty() { "upgrade every node" } else { "run `job wait` again" };
+        anyhow::bail!("--strict: the cluster cannot tell whether the result is complete; {remedy}");
+    }
+    shown.completeness.get_or_insert_default();
+
     let mut object = show::json(&shown);
     object["missing_copies"] = missing_copies.into();
     say(&if json { with_upload(object, upload) } else { show::text(&shown) })?;
-    let finished = shown.job.state() == v1::JobState::Finished;
-    let counts = shown.job.counts.unwrap_or_default();
+
     let is_empty = |round: v1::Round| counts.pages == 0 || round.number > 0 && round.pages == 0;
     let mut kinds = shown.completeness.iter().flat_map(|list| &list.shortfalls).map(|it| &it.kind);
     let reached_nothing = kinds.any(|kind| kind == dolomedes_crawl::status::completeness::NOTHING_REACHED);

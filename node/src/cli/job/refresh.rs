@@ -5,6 +5,7 @@ use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, rounds_client::RoundsClient},
 };
+use dolomedes_rpc::call;
 
 use super::{lifecycle::condition, say, wait};
 use crate::cli::{Exit, outdated, to::To};
@@ -36,9 +37,7 @@ pub(super) async fn run(
         let advice = "a job with --every never ends; leave out --wait";
         anyhow::ensure!(options["every"].is_null(), crate::cli::Usage(anyhow::anyhow!(advice)));
     }
-    let call = |connection| async move {
-        RoundsClient::new(connection).refresh_job(v1::RefreshJobRequest { name: name.to_owned() }).await
-    };
+    let call = |to| call!(to, RoundsClient.refresh_job(v1::RefreshJobRequest { name: name.to_owned() }));
     let started =
         client.with_members(call).await.map_err(outdated::explain("job refresh"))?.into_inner().started;
     let action = if started {
@@ -56,9 +55,7 @@ pub(super) async fn run(
 
 /// The job's current round. In a release without this call, that is the first.
 pub(in crate::cli) async fn round(client: &Client, name: &str) -> anyhow::Result<v1::Round> {
-    let call = |connection| async move {
-        RoundsClient::new(connection).show_round(v1::ShowRoundRequest { name: name.to_owned() }).await
-    };
+    let call = |to| call!(to, RoundsClient.show_round(v1::ShowRoundRequest { name: name.to_owned() }));
     match client.with_members(call).await {
         Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {
             Ok(v1::Round { over_host_budget: Some(0), ..v1::Round::default() })

@@ -1,8 +1,11 @@
 //! The sinks of a job in `job show` and `job wait`.
 
 use dolomedes_netproto::wire::{Client, v1};
+use dolomedes_rpc::ext::JobNode;
 use indicatif::HumanCount;
 use serde_json::{Value, json};
+
+use super::show;
 
 /// Whether the job was submitted with `--sink`.
 fn has_sinks(job: &v1::Job) -> bool {
@@ -25,24 +28,24 @@ pub(super) async fn pending(client: &Client, job: &v1::Job) -> anyhow::Result<Op
     if !has_sinks(job) {
         return Ok(None);
     }
-    let mut nodes = super::show::on_nodes(client, &job.name, 0).await?;
+    let mut nodes = show::fetch(client, show::with_nodes(&job.name)).await?.nodes;
     let request = v1::ListCopiesRequest { job: job.name.clone(), ..Default::default() };
-    if nodes.iter().any(|(_, reply)| reply.is_err())
-        && let Ok(Some(mut parts)) = dolomedes_server::jobs::copies::list(client, &request).await
+    if nodes.iter().any(|node| node.status.is_none())
+        && let Ok(Some(mut parts)) = dolomedes_server::results::copies::list(client, &request).await
     {
         // A copy can show that a node had delivered everything before it went down.
         parts.retain(|part| part.record.end.is_none() && part.best().cut < part.committed);
-        nodes.retain(|(node, reply)| {
-            reply.is_ok() || parts.iter().any(|part| part.record.nodes.contains(node))
+        nodes.retain(|node| {
+            node.status.is_some() || parts.iter().any(|part| part.record.nodes.contains(&node.id))
         });
     }
-    Ok(nodes.into_iter().find_map(|(node, reply)| match reply {
-        Ok(reply) if reply.delivered => None,
-        Ok(reply) if !reply.trouble.is_empty() => {
+    Ok(nodes.into_iter().find_map(|JobNode { id: node, status, error, .. }| match status {
+        Some(reply) if reply.delivered => None,
+        Some(reply) if !reply.trouble.is_empty() => {
             Some(format!("; waiting for node {node}: {}", reply.trouble))
         }
-        Ok(reply) => Some(format!("; node {node} is still delivering{}", text(&reply))),
-        Err(error) => Some(format!("; waiting until node {node} is back or removed: {error}")),
+        Some(reply) => Some(format!("; node {node} is still delivering{}", text(&reply))),
+        None => Some(format!("; waiting until node {node} is back or removed: {error}")),
     }))
 }
 

@@ -7,16 +7,13 @@ use dolomedes_netproto::wire::{
     v1::{self, times_client::TimesClient},
 };
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_server::api::MAX_RESULT_BYTES;
+use dolomedes_rpc::call;
 
 use crate::cli::optional;
 
 /// The times of the job `name`, or of all if that is empty. None are known to an older release, or while group 0 is unavailable.
 pub(super) async fn fetch(client: &Client, name: &str) -> BTreeMap<String, v1::JobTimes> {
-    let call = |connection| async move {
-        let request = v1::ListTimesRequest { name: name.to_owned() };
-        TimesClient::new(connection).max_decoding_message_size(MAX_RESULT_BYTES).list_times(request).await
-    };
+    let call = |to| call!(to, TimesClient.list_times(v1::ListTimesRequest { name: name.to_owned() }));
     let Some(reply) = optional::fetch("the times of jobs", client.with_members(call)).await else {
         return BTreeMap::new();
     };

@@ -6,7 +6,8 @@ use anyhow::Context as _;
 use clap::{Args, FromArgMatches as _};
 use dolomedes_options::BrowserOptions;
 use dolomedes_raft::cluster::NodeConfig;
-use dolomedes_server::web::{self, ApiFlags, HttpArgs};
+use dolomedes_web as web;
+use dolomedes_web::{ApiFlags, HttpArgs};
 
 use super::NodeArgs;
 use crate::cli::{Exit, Usage, handlers::HandlerArgs};
@@ -48,17 +49,7 @@ impl ServeArgs {
 
 /// Runs the command.
 pub(in crate::cli) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
-    let ServeArgs {
-        listen,
-        data_dir,
-        require_token,
-        http_cert,
-        http_key,
-        cluster_listen,
-        api,
-        browser,
-        handlers,
-    } = args;
+    let ServeArgs { listen, data_dir, api, browser, handlers, .. } = args;
     let addresses = listen.to_socket_addrs().with_context(|| format!("--listen {listen}: cannot resolve it"));
     let is_local = addresses.map_err(Usage)?.all(|address| address.ip().is_loopback());
     let is_new = NodeConfig::load(&data_dir)?.is_none();
@@ -66,9 +57,9 @@ pub(in crate::cli) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
         NodeArgs::augment_args(clap::Command::new("node")).try_get_matches_from(["node", "--data-dir=."])?;
     super::run(NodeArgs {
         data_dir,
-        listen: cluster_listen.or_else(|| is_new.then(|| "127.0.0.1:0".to_owned())),
-        http: HttpArgs::at(listen, http_cert, http_key),
-        without_tokens: is_local && !require_token && !api.allows_http(),
+        listen: args.cluster_listen.or_else(|| is_new.then(|| "127.0.0.1:0".to_owned())),
+        http: HttpArgs::at(listen, args.http_cert, args.http_key),
+        without_tokens: is_local && !args.require_token && !api.allows_http(),
         job_policy: api.policy_flags(),
         api,
         browser,

@@ -8,10 +8,11 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
+use dolomedes_crawl::crawl::SinglePage;
 use dolomedes_document::scan::ContentType;
 use dolomedes_items::{Input, RuleVersion};
 use dolomedes_options::document::read_text;
-use dolomedes_rules::RequestRecord;
+use dolomedes_rules::{Problem, RequestRecord};
 use dolomedes_sink::{archive::MAX_BODY, sink::files_below};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -74,7 +75,7 @@ impl Case {
                 add().with_context(|| format!("the header `{name}` is invalid; correct or remove it"))?;
             }
         }
-        let output = trial::apply(input, version, &mut HashSet::new()).await;
+        let output = SinglePage::stored(input).items(version, &mut HashSet::new()).await;
         let item = |line: serde_json::Result<serde_json::Map<String, Value>>| {
             let is_kept = |(key, value): &(String, Value)| {
                 key == "rule" || key == "data" || key == "errors" && *value != json!([])
@@ -92,7 +93,7 @@ impl Case {
                 .requests
                 .as_ref()
                 .map(|_| trial::requests(&output).iter().map(trial::request_json).collect()),
-            notes: output.rest.notes,
+            notes: Problem::notes(&output.found.problems),
         })
     }
 

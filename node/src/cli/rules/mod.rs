@@ -125,7 +125,8 @@ async fn init(args: &InitArgs) -> anyhow::Result<Report> {
         .await
         .map_err(Usage)?
         .open(&args.document, Default::default())
-        .await?;
+        .await
+        .map(pages::with_warnings)?;
     let examples = args.example.clone();
     let draft = on_pool(move || match examples[..] {
         [] => dolomedes_rules::draft(&input.page()),

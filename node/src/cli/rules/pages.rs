@@ -5,7 +5,8 @@ use std::{collections::HashMap, io::Read as _, path::Path, sync::Arc, time::Dura
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_crawl::{
     config::{self, NetworkConfig, RenderConfig, resolve},
-    crawl::{Renderer, Requester, Single, SinglePage},
+    crawl::{Gate, Renderer, Requester, Single, SinglePage},
+    politeness::shared::Permit,
     robots::RobotsVerdict,
 };
 use dolomedes_document::{scan::ContentType, url::host_key};
@@ -16,6 +17,8 @@ use dolomedes_options::{
     redact,
 };
 use dolomedes_rules::Request;
+use futures_util::future::BoxFuture;
+use tokio::sync::Mutex;
 use url::Url;
 
 use crate::cli::Usage;
@@ -35,7 +38,7 @@ pub(super) struct Pages {
     max_body: u64,
     delay: Duration,
     clock: Clock,
-    robots: HashMap<String, RobotsVerdict>,
+    robots: Mutex<HashMap<String, RobotsVerdict>>,
 }
 
 impl Pages {
@@ -51,7 +54,7 @@ impl Pages {
             max_body: network.max_body,
             delay,
             clock,
-            robots: HashMap::new(),
+            robots: Mutex::default(),
         })
     }
 
@@ -84,42 +87,56 @@ impl Pages {
     }
 
     /// The page that a command's argument names.
-    pub(super) async fn open(&self, document: &str, request: Request) -> anyhow::Result<Input> {
+    pub(super) async fn open(&self, document: &str, request: Request) -> anyhow::Result<SinglePage> {
         if let Some(url) = Self::url_of(document)? {
-            return self.fetch(url, request).await;
+            return self.fetch(url, request, None).await;
         }
         let shown = redact::excerpt(document);
         let input = read(Path::new(document), self.max_body)
             .with_context(|| format!("cannot read the file `{shown}` (a URL needs http:// or https://)"))
             .map_err(Usage)?;
-        Ok(Input { request: request.into(), fetched_at: rfc3339_ms(self.clock.now_ms()), ..input })
+        let fetched_at = rfc3339_ms(self.clock.now_ms());
+        Ok(SinglePage::stored(Input { request: request.into(), fetched_at, ..input }))
     }
 
-    /// Waits for the host's turn, and fails if its robots.txt disallows the URL.
-    pub(super) async fn wait_for(&mut self, url: &Url) -> anyhow::Result<()> {
-        let host = host_key(url).into_owned();
-        if !self.robots.contains_key(&host) {
-            tokio::time::sleep(self.delay).await;
-            let fetched = self.requester.robots(&host, None, self.delay, &|| {}).await;
-            self.robots.insert(host.clone(), fetched.verdict);
-        }
-        let verdict = self.robots.get(&host).filter(|verdict| verdict.allows(url));
-        let verdict = verdict.with_context(|| format!("robots.txt disallows {url}, or cannot be read"))?;
-        let asked = verdict.crawl_delay().unwrap_or_default().min(Duration::from_secs(60));
-        tokio::time::sleep(self.delay.max(asked)).await;
-        Ok(())
-    }
-
-    /// The successful response at the end of a request's redirects.
-    pub(super) async fn fetch(&self, url: Url, request: Request) -> anyhow::Result<Input> {
+    /// The successful response at the end of a request's redirects. Only a page that the user has named goes without a `gate`.
+    pub(super) async fn fetch(
+        &self,
+        url: Url,
+        request: Request,
+        gate: Option<&dyn Gate>,
+    ) -> anyhow::Result<SinglePage> {
         let (renderer, rules) = (self.renderer.as_ref(), self.rules.as_ref());
         let single =
             Single { requester: &self.requester, renderer, mode: None, rules, round: 0, pause: self.delay };
-        let SinglePage { response, input, render, notes, .. } = single.fetch(url, request).await?;
-        ensure!(response.status.is_success(), "cannot fetch {}: {}", input.url, response.status);
-        render.iter().for_each(|render| eprintln!("rendered {}: {}", input.url, serde_json::json!(render)));
-        notes.iter().for_each(|note| eprintln!("warning: {note}"));
-        Ok(input)
+        let page = single.fetch(url, request, gate).await?;
+        ensure!(page.status.is_success(), "cannot fetch {}: {}", page.input.url, page.status);
+        if let Some(render) = &page.render {
+            eprintln!("rendered {}: {}", page.input.url, serde_json::json!(render));
+        }
+        Ok(page)
+    }
+}
+
+impl Gate for Pages {
+    /// Waits for the host's turn, and fails if its robots.txt disallows the URL.
+    fn before<'a>(&'a self, url: &'a Url) -> BoxFuture<'a, anyhow::Result<Option<Permit>>> {
+        Box::pin(async move {
+            let host = host_key(url).into_owned();
+            let mut robots = self.robots.lock().await;
+            if !robots.contains_key(&host) {
+                tokio::time::sleep(self.delay).await;
+                let fetched = self.requester.robots(&host, None, self.delay, &|| {}).await;
+                robots.insert(host.clone(), fetched.verdict);
+            }
+
+            let verdict = robots.get(&host).filter(|verdict| verdict.allows(url));
+            let verdict =
+                verdict.with_context(|| format!("robots.txt disallows {url}, or cannot be read"))?;
+            let asked = verdict.crawl_delay().unwrap_or_default().min(Duration::from_secs(60));
+            tokio::time::sleep(self.delay.max(asked)).await;
+            Ok(None)
+        })
     }
 }
 
@@ -136,13 +153,11 @@ pub(super) fn read(path: &Path, max_body: u64) -> anyhow::Result<Input> {
     };
     let url = Url::from_file_path(std::path::absolute(path)?)
         .map_err(|()| anyhow!("its path cannot be converted to a file URL"))?;
-    Ok(Input {
-        url,
-        request: Default::default(),
-        content_type,
-        headers: Default::default(),
-        body: body.into(),
-        truncated: false,
-        fetched_at: String::new(),
-    })
+    Ok(Input::new(url, content_type, body.into()))
+}
+
+/// Prints the diagnostics of a page that no rules are applied to.
+pub(super) fn with_warnings(page: SinglePage) -> Input {
+    page.diagnostics.texts().for_each(|text| eprintln!("warning: {text}"));
+    page.input
 }

@@ -22,7 +22,7 @@ use url::Url;
 
 use super::{
     Report,
-    pages::{Pages, RenderArgs},
+    pages::{Pages, RenderArgs, with_warnings},
 };
 use crate::cli::{Exit, Usage};
 
@@ -115,8 +115,7 @@ async fn fetch(known: Known, args: &RepairArgs, version: &Arc<RuleVersion>) -> a
     // Items may come from any host that the crawl has reached, and only its seeds may get credentials.
     let seeds: Vec<String> = version.rules.start().take(1_000).map(|start| start.url.into()).collect();
     let pages = Pages::new(&network, &seeds, Duration::from_millis(args.delay))?;
-    let mut pages =
-        pages.rendering(&args.render, &network, Some(version.clone()), true).await.map_err(Usage)?;
+    let pages = pages.rendering(&args.render, &network, Some(version.clone()), true).await.map_err(Usage)?;
     let mut fetched = Vec::new();
     let mut count = 0;
     for (rule, by_url) in known {
@@ -125,11 +124,7 @@ async fn fetch(known: Known, args: &RepairArgs, version: &Arc<RuleVersion>) -> a
             let Ok(url) = Url::parse(&url) else { continue };
             eprintln!("fetch {count}/{} {}", urls.len(), redact::url_and_query(url.as_str()));
             let request = Request { rules: vec![rule.clone()], ..Request::default() };
-            let page = match pages.wait_for(&url).await {
-                Ok(()) => pages.fetch(url, request).await,
-                Err(error) => Err(error),
-            };
-            match page {
+            match pages.fetch(url, request, Some(&pages)).await.map(with_warnings) {
                 Ok(input) => fetched.push((
                     rule.clone(),
                     input,

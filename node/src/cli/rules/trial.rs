@@ -9,8 +9,8 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
-use dolomedes_crawl::config::resolve;
-use dolomedes_items::{self as items, Comparison, Health, Input, Output, Pending, RuleVersion};
+use dolomedes_crawl::{config::resolve, crawl::SinglePage};
+use dolomedes_items::{self as items, Health, Output, RuleVersion};
 use dolomedes_options::{NetworkOptions, units};
 use dolomedes_rules::{Planned, Request};
 use serde_json::{Map, Value, json};
@@ -58,25 +58,16 @@ pub(super) struct TryArgs {
     handlers: HandlerArgs,
 }
 
-/// Applies the rules as a crawl would, but fetches no files and knows only the keys in `seen`.
-pub(super) async fn apply(input: Input, version: &Arc<RuleVersion>, seen: &mut HashSet<u128>) -> Output {
-    let id_url = items::id_url(input.url.as_str(), &input.request.record());
-    let with = Comparison { id_url, ..Comparison::default() };
-    let mut output = Pending::start(input, Some(version.clone()), None, false, with).finish().await;
-    output.settle_offline(seen);
-    output
-}
-
 /// Plain links too.
 pub(super) fn requests(output: &Output) -> Vec<Planned> {
-    let plain = output.rest.follow.iter();
+    let plain = output.found.extraction.follow.iter();
     let plain = plain.map(|it| Planned {
         url: it.url.clone(),
         priority: it.priority,
         request: Request::default(),
         is_link: true,
     });
-    output.requests.iter().cloned().chain(plain).collect()
+    output.found.requests.iter().cloned().chain(plain).collect()
 }
 
 pub(super) fn request_json(Planned { url, request, .. }: &Planned) -> Value {
@@ -118,22 +109,34 @@ impl Trial {
         self.notes.push(note);
     }
 
-    async fn read(&mut self, input: Input, version: &Arc<RuleVersion>, args: &TryArgs) -> anyhow::Result<()> {
+    async fn read(
+        &mut self,
+        mut page: SinglePage,
+        version: &Arc<RuleVersion>,
+        args: &TryArgs,
+    ) -> anyhow::Result<()> {
+        let input = &page.input;
         if let Some(dir) = &args.save {
             eprintln!("saved {}", cases::save(dir, input.clone(), version).await?.display());
         }
         let host = input.url.host_str().map(|host| host.trim_start_matches("www.").to_owned());
         self.known.insert((input.url.clone(), input.request.identity()));
-        let mut output = apply(input, version, &mut self.keys).await;
+        let mut output = page.items(version, &mut self.keys).await;
         if !self.keeps_routes {
-            output.rest.drop_routes();
+            output.found.extraction.drop_routes();
         }
-        self.health.count(&output.rest.counts);
+        self.health.count(&output.found.extraction.counts);
         self.health.count_duplicates(&output.duplicates);
         self.text += std::str::from_utf8(&output.lines)?;
-        output.rest.notes.iter().chain(&output.warnings).for_each(|note| self.note(note.clone()));
-        output.rest.counts.iter().for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
+        page.diagnostics.texts().for_each(|text| self.note(text.to_owned()));
         output
+            .found
+            .extraction
+            .counts
+            .iter()
+            .for_each(|(name, counts)| eprintln!("{}", items::describe(name, counts)));
+        output
+            .found
             .repeats
             .iter()
             .for_each(|name| eprintln!("rule {name}: the page repeats earlier ones, so the listing ends"));
@@ -188,17 +191,18 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     let seeds: Vec<String> = url.into_iter().map(String::from).collect();
     let pages = Pages::new(&network, &seeds, Duration::from_millis(args.delay))?;
     let fetches = args.follow > 0 || args.document.as_ref().is_none_or(|document| document.contains("://"));
-    let mut pages =
+    let pages =
         pages.rendering(&args.render, &network, Some(version.clone()), fetches).await.map_err(Usage)?;
-    let mut input = match (&args.document, start) {
+    let mut page = match (&args.document, start) {
         (Some(document), _) => pages.open(document, first_request(args, &version).map_err(Usage)?).await?,
         (None, Some(start)) => {
             eprintln!("fetch {}", request_text(&start));
-            pages.fetch(start.url, start.request).await?
+            pages.fetch(start.url, start.request, None).await?
         }
         (None, None) => return Err(Usage(anyhow!("the rules have no `start`; give a URL or a file")).into()),
     };
-    input.url = args.url.clone().unwrap_or(input.url);
+    page.input.url = args.url.clone().unwrap_or(page.input.url);
+    let input = &page.input;
     if input.url.scheme() == "file" && !version.rules.applies_to(&input.page(), &input.request) {
         eprintln!(
             "warning: no rule matches {}; pass the page's address with --url, or its --rule",
@@ -213,16 +217,12 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     // A rule that a request names gets its turn only on a further page.
     let waits = |name: &str| version.rules.is_named(name) && !input.request.rules.iter().any(|it| it == name);
     trial.health.set_rules(version.rules.names().filter(|name| args.follow > 0 || !waits(name)));
-    trial.read(input, &version, args).await?;
+    trial.read(page, &version, args).await?;
     for _ in 0..args.follow {
         let Some(next) = trial.next() else { break };
         eprintln!("fetch {}", request_text(&next));
-        let fetched = async {
-            pages.wait_for(&next.url).await?;
-            pages.fetch(next.url, next.request).await
-        };
-        match fetched.await {
-            Ok(input) => trial.read(input, &version, args).await?,
+        match pages.fetch(next.url, next.request, Some(&pages)).await {
+            Ok(page) => trial.read(page, &version, args).await?,
             Err(error) => trial.note(format!("{error:#}")),
         }
     }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 /// Module paths with their public names. The first match counts.
-const NAMES: [(&str, &str); 12] = [
+const NAMES: [(&str, &str); 16] = [
     ("dolomedes_crawl::observe::hooks", "dolomedes::telemetry::crawl"),
     ("dolomedes_crawl::observe", "dolomedes::telemetry::metrics"),
     ("dolomedes_crawl::stages::s2_send", "dolomedes::crawl::fetch"),
@@ -13,6 +13,10 @@ const NAMES: [(&str, &str); 12] = [
     ("dolomedes_crawl::status", "dolomedes::crawl::status"),
     ("dolomedes_items", "dolomedes::items"),
     ("dolomedes_server::observe", "dolomedes::telemetry"),
+    ("dolomedes_server::results", "dolomedes::jobs"),
+    ("dolomedes_server::supervisor", "dolomedes::jobs"),
+    ("dolomedes_server::timetable", "dolomedes::jobs::timetable"),
+    ("dolomedes_web", "dolomedes::web"),
     ("dolomedes_telemetry", "dolomedes::telemetry"),
     ("dolomedes_crawl", "dolomedes"),
     ("dolomedes_server", "dolomedes"),

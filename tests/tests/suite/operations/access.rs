@@ -1,17 +1,23 @@
 //! Roles of access tokens.
 
-use dolomedes_netproto::wire::{Access, Client, ClientOptions, DESCRIPTORS, Token};
-use dolomedes_tests::cluster::{Cluster, TIMEOUT};
-use dolomedes_tests::wait::eventually;
+use dolomedes_netproto::wire::{Access, Client, ClientOptions, Token};
+use dolomedes_rpc::{DESCRIPTORS, call};
+use dolomedes_tests::{
+    cluster::{Cluster, TIMEOUT},
+    wait::eventually,
+};
 use prost::Message as _;
 use tonic::Code;
+use tonic_health::pb::{
+    HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
+};
 
 use super::ok;
 use crate::cluster::runtime;
 
 const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal \
     GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive SetPlacement Evacuate UpdateCopies";
-const READ_ONLY: &str = "Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
+const READ_ONLY: &str = "DescribeJob Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListTimes ListShortfalls Why SearchNode \
     ReadResults ReadNodeResults ReadGone ReadNodeGone GetPlacement ListCopies ListStored ReadPart";
@@ -39,11 +45,11 @@ fn every_rpc_checks_the_role() {
     for role in ["read", "write", "admin"] {
         let text = ok(&cluster, &format!("cluster token create --role {role} --label {role}")).stdout;
         let token: Token = text.parse().unwrap();
-        for service in files.iter().flat_map(|file| &file.service) {
+        for (file, service) in files.iter().flat_map(|file| std::iter::repeat(file).zip(&file.service)) {
             for method in service.method.iter().map(|method| method.name()).filter(|name| *name != "Enrol") {
                 let among = |names: &str| names.split(' ').any(|name| name == method);
                 let allowed = role == "admin" || among(READ_ONLY) || (role == "write" && !among(ADMIN_ONLY));
-                let path = format!("/dolomedes.v1.{}/{method}", service.name());
+                let path = format!("/{}.{}/{method}", file.package(), service.name());
                 let code = runtime.block_on(call(follower, &token, &path));
                 assert_ne!(code, Code::Unauthenticated, "{role} {path}");
                 assert_eq!(code != Code::PermissionDenied, allowed, "{role} {path}: {code:?}");
@@ -68,4 +74,20 @@ fn every_rpc_checks_the_role() {
             }
         });
     }
+}
+
+#[test]
+fn every_service_answers_a_health_check() {
+    let cluster = Cluster::start(1);
+    runtime().block_on(async {
+        let client = cluster.client(TIMEOUT);
+        for file in prost_types::FileDescriptorSet::decode(DESCRIPTORS).unwrap().file {
+            for service in &file.service {
+                let request =
+                    HealthCheckRequest { service: format!("{}.{}", file.package(), service.name()) };
+                let reply = client.with_members(|to| call!(to, HealthClient.check(request.clone()))).await;
+                assert_eq!(reply.unwrap().get_ref().status(), ServingStatus::Serving, "{request:?}");
+            }
+        }
+    });
 }

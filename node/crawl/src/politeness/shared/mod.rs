@@ -70,7 +70,7 @@ struct State {
 }
 
 /// One request's place in the queue of its host, and then its right to be in flight.
-pub(crate) struct Permit {
+pub struct Permit {
     hosts: SharedHosts,
     key: HostKey,
     ticket: Ticket,

@@ -48,14 +48,13 @@ pub(crate) fn note_reply(reply: &Reply, plan: &Plan<'_>, draft: &mut Draft, repo
             "the session ended while pages redirected to {path}, so they may be missing; if that is a step to the \
              login page, add `expired: {{url: {path}}}` to the login and use --refresh"
         );
-        draft.shortfalls.add(Kind::Page(ErrorCode::Login), &text);
-        reporter.warn("logins", text);
+        draft.diagnostics.summarize(Kind::Page(ErrorCode::Login), &text);
+        draft.diagnostics.warn("logins", text);
     }
     if let Err(failure) = &reply.result {
         let code =
             if reply.login_failure.is_some() { ErrorCode::Login } else { ErrorCode::Fetch(failure.kind) };
-        draft.page.notes.push(failure.message.clone());
-        draft.shortfalls.add(Kind::Page(code), &failure.message);
+        draft.diagnostics.lose(Kind::Page(code), &failure.message);
         if matches!(reply.login_failure, Some(LoginFailure::Refused)) {
             reporter.stats().error(LOGIN_REFUSED);
             let text = format!("{}; then use --retry-failed, or `queue redrive` for a job", failure.message);

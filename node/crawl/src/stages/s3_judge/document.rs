@@ -60,11 +60,15 @@ pub fn judge(document: Document<'_>, may_repeat: bool) -> Verdict {
 
     let mut refresh = refresh_header(url, headers).or(navigation.map(|target| (0, target.clone())));
     if refresh.is_none() {
-        let page = scan::scan(&html.text, &ScanOptions::default());
-        if let Some(meta) = &page.refresh {
+        let (page, meta) = scan::links::scan_with_reload(&html.text, &ScanOptions::default());
+        if let Some(meta) = meta {
             // For a browser with scripts, this is the page.
             is_stub &= !meta.in_noscript;
-            let target = scan::resolve_one(&meta.href, &scan::resolve::base_of(&page, url), html.encoding);
+            let target = match page.refresh {
+                Some(_) => scan::resolve_one(&meta.href, &scan::resolve::base_of(&page, url), html.encoding),
+                // A reload would repeat any other method, which is never done.
+                None => is_get.then(|| url.clone()),
+            };
             refresh = target.map(|target| (meta.delay, target));
         }
     }

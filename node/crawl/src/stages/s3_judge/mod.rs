@@ -7,10 +7,15 @@ pub(crate) mod document;
 pub(crate) mod redirects;
 pub(crate) mod retries;
 
+use std::sync::Arc;
+
+use dolomedes_document::scan::ContentType;
+use dolomedes_items::Input;
 use dolomedes_netproto::fetch::{
     Cut, FetchFailure, Fetched,
     redirect::{self, RedirectError},
 };
+use dolomedes_rules::Request;
 use url::Url;
 
 use crate::model::{challenge, error_code::ErrorCode};
@@ -81,7 +86,24 @@ pub(crate) fn response(url: &Url, result: &Result<Fetched, FetchFailure>, policy
 /// Why a successful response lacks the end of its page. A wrong `Content-Length` on a whole HTML page loses nothing.
 pub(crate) fn lost_end(response: &Fetched) -> Option<Cut> {
     let cut = response.truncated.filter(|_| response.status.is_success())?;
-    let end = response.body.trim_ascii_end().last_chunk::<7>();
-    let is_whole = cut == Cut::Incomplete && end.is_some_and(|end| end.eq_ignore_ascii_case(b"</html>"));
+    let is_whole = cut == Cut::Incomplete && has_html_end(&response.body);
     (!is_whole).then_some(cut)
+}
+
+/// A response as every command hands it to the extraction.
+pub(crate) fn input_of(url: &Url, request: &Arc<Request>, response: &Fetched, fetched_at: &str) -> Input {
+    Input {
+        url: url.clone(),
+        request: request.clone(),
+        content_type: ContentType::of(&response.headers),
+        headers: response.headers.clone(),
+        body: response.body.clone(),
+        truncated: lost_end(response).is_some(),
+        fetched_at: fetched_at.to_owned(),
+    }
+}
+
+/// Whether a body ends as a whole HTML page does.
+pub fn has_html_end(body: &[u8]) -> bool {
+    body.trim_ascii_end().last_chunk::<7>().is_some_and(|end| end.eq_ignore_ascii_case(b"</html>"))
 }

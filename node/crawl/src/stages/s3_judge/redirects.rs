@@ -72,7 +72,7 @@ impl Redirects {
         let (url, hop) = match redirect::next_hop(&source, target, status, sets_cookies || has_cookies) {
             Ok(next) => next,
             Err(error) => {
-                draft.page.notes.push(error.to_string());
+                draft.diagnostics.note(error.to_string());
                 return broken(ErrorCode::RedirectInvalid);
             }
         };
@@ -123,7 +123,7 @@ impl Redirects {
             let text = format!(
                 "a POST redirects to {url}; if the site keeps the result in its session, results get mixed up unless --per-host is 1"
             );
-            self.reporter.warn("redirects after POST", text);
+            draft.diagnostics.warn("redirects after POST", text);
         }
         Ok((End::Answered(UrlOutcome::Redirected, None), links))
     }
@@ -133,16 +133,15 @@ impl Redirects {
             let cause = format!("pages keep redirecting to {}", &target[..Position::AfterPath]);
             let text =
                 format!("{cause}; the login may have expired, so renew it and run again with --refresh");
-            self.reporter.warn("logins", text);
-            draft.shortfalls.add(Kind::Page(ErrorCode::Login), cause);
+            draft.diagnostics.warn("logins", text);
+            draft.diagnostics.summarize(Kind::Page(ErrorCode::Login), cause);
         }
     }
 
     fn report_skipped(&self, plan: &Plan<'_>, target: &Url, reason: SkipReason, draft: &mut Draft) {
         let note = match reason {
             SkipReason::Logout | SkipReason::Action => {
-                draft.page.notes.push(actions::warning(target, reason));
-                return self.reporter.warn("actions", actions::warning(target, reason));
+                return draft.diagnostics.warn("actions", actions::warning(target, reason));
             }
             SkipReason::Scope => {
                 "the redirect leaves the crawl's scope; add its target as a seed to crawl it".into()
@@ -150,15 +149,16 @@ impl Redirects {
             _ => format!("the redirect's target is out of scope: {}", reason.cause()),
         };
         if reason == SkipReason::TooLong {
-            draft.shortfalls.add(Kind::Links, &note);
+            draft.diagnostics.lose(Kind::Links, note);
+        } else {
+            draft.diagnostics.note(note);
         }
-        draft.page.notes.push(note);
         if self.links.assets && target.host_str() != plan.work.url.host_str() {
             let host = target.host_str().unwrap_or_default();
             let text = format!(
                 "redirects to {host} are not followed; if it serves assets, pass --assets-host {host}"
             );
-            self.reporter.warn("assets", text);
+            draft.diagnostics.warn("assets", text);
         }
         self.reporter.warn_of_dead_end(plan.work, &draft.page);
     }

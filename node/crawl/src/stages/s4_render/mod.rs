@@ -19,7 +19,7 @@ use dolomedes_document::{
     scan::{self, CharsetHints, ContentType, DocumentKind},
     url::host_key,
 };
-use dolomedes_items::{Comparison, Input, Pending, RuleVersion};
+use dolomedes_items::{Comparison, Pending, RuleVersion};
 use dolomedes_netproto::fetch::{Cut, Fetched};
 use dolomedes_rules::{Content, ContentFormat, Page, RenderMode, Rendering, Request, Step};
 use dolomedes_sink::record::{RenderRecord, millis};
@@ -37,7 +37,7 @@ use crate::{
     config::{CrawlConfig, NetworkConfig, RenderConfig},
     links::rules::LinkRules,
     middleware::{BoxFuture, SITE_COOKIES},
-    stages::s2_send::request::Requester,
+    stages::{s2_send::request::Requester, s3_judge::input_of},
 };
 
 /// How long scripts and styles are shared at most.
@@ -387,27 +387,19 @@ impl Extracted {
     async fn of(target: Target<'_>, response: &Fetched) -> Self {
         let mut found = Self::default();
         let Some(rules) = target.rules else { return found };
-        let input = Input {
-            url: target.url.clone(),
-            request: target.request.clone(),
-            content_type: ContentType::of(&response.headers),
-            headers: response.headers.clone(),
-            body: response.body.clone(),
-            truncated: false,
-            fetched_at: String::new(),
-        };
+        let input = input_of(target.url, target.request, response, "");
         if !rules.rules.applies_to(&input.page(), &input.request) {
             return found;
         }
         let output =
             Pending::start(input, Some(rules.clone()), None, false, Comparison::default()).finish().await;
-        for (name, counts) in &output.rest.counts {
+        for (name, counts) in &output.found.extraction.counts {
             found.rules = xxh3_64_with_seed(name.as_bytes(), found.rules);
             found.missing += counts.missing_required + counts.empty;
         }
         found.missing += u64::from(output.call_failure.is_some());
         found.data_hash = output.data_hash;
-        found.requests = output.rest.follow.len() + output.requests.len();
+        found.requests = output.found.extraction.follow.len() + output.found.requests.len();
         found
     }
 }

@@ -98,8 +98,7 @@ impl PageRender<'_> {
             Ok(None) => return Ok(None),
             Err(error) => {
                 reporter.warn("rendering", format!("{}: {error}", plan.work.url));
-                draft.page.notes.push(error.to_string());
-                draft.shortfalls.add(Kind::Page(ErrorCode::Browser), error.to_string());
+                draft.diagnostics.lose(Kind::Page(ErrorCode::Browser), error.to_string());
                 return Err(Failure { code: ErrorCode::Browser, throttle: None });
             }
         };
@@ -128,7 +127,6 @@ impl PageRender<'_> {
         rendered.fetched = Some(std::mem::replace(response, dom.response));
         dom.record.screenshot = rendered.screenshot.as_ref().map(|file| file.path.clone());
         draft.optional.render = Some(dom.record.into());
-        draft.page.notes.extend(dom.notes);
         draft.page.truncated = response.truncated.is_some();
         draft.page.cap = response.truncated.map(|cut| cut.as_str().into());
         Ok(Some(rendered))
@@ -154,10 +152,13 @@ impl PageRender<'_> {
     }
 
     fn report(&self, dom: &Dom, draft: &mut Draft) {
+        for note in &dom.notes {
+            draft.diagnostics.note(note);
+        }
         if dom.is_partial {
             self.reporter.stats().error("render_incomplete");
             let kind = if dom.may_improve { Kind::Page(ErrorCode::Resource) } else { Kind::Rendering };
-            draft.shortfalls.add(kind, dom.notes.join("; "));
+            draft.diagnostics.summarize(kind, dom.notes.join("; "));
         }
         if let Some(note) = dom.notes.first()
             && (dom.is_partial || !dom.record.steps.is_empty())

@@ -7,17 +7,20 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_document::scan::ContentType;
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion};
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::{ChangeBy, clock::Clock};
-use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem, READ_TWICE};
+use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem};
 use dolomedes_sink::sink::{Catalog, ColumnTypes};
 
 use super::days::Days;
 use crate::{
-    config::CrawlConfig, frontier::Frontier, model::job::JobDirs, stages::s1_plan::Plan, status::watch::Watch,
+    config::CrawlConfig,
+    frontier::Frontier,
+    model::job::JobDirs,
+    stages::{s1_plan::Plan, s3_judge::input_of},
+    status::watch::Watch,
 };
 
 /// How often the rules are read again. Reading by path also follows renames and symlink swaps, on any file system.
@@ -116,15 +119,8 @@ impl Extractor {
         mut with: Comparison,
     ) -> bytes::Bytes {
         with.today = self.day_of(Some(&version), plan).await;
-        let input = Input {
-            url: plan.work.url.clone(),
-            request: plan.request().clone(),
-            content_type: None,
-            headers: http::HeaderMap::new(),
-            body: bytes::Bytes::new(),
-            truncated: false,
-            fetched_at: fetched_at.to_owned(),
-        };
+        let empty = Input::new(plan.work.url.clone(), None, bytes::Bytes::new());
+        let input = Input { request: plan.request().clone(), fetched_at: fetched_at.to_owned(), ..empty };
         let marks = with.marks;
         let mut output = Pending::start(input, Some(version), None, false, with).finish().await;
         for held in output.held.iter_mut().filter(|_| marks) {
@@ -160,15 +156,7 @@ impl Extractor {
         if version.is_none() && needs_only_rules {
             return Output::default();
         }
-        let input = Input {
-            url: plan.work.url.clone(),
-            request: plan.request().clone(),
-            content_type: ContentType::of(&response.headers),
-            headers: response.headers.clone(),
-            body: response.body.clone(),
-            truncated: response.truncated.is_some(),
-            fetched_at: fetched_at.to_owned(),
-        };
+        let input = input_of(&plan.work.url, plan.request(), response, fetched_at);
         // If no rule applies any more, the last visit's items are gone.
         let must_run =
             !with.last.is_empty() || !input.request.rules.is_empty() || input.request.paging.is_some();
@@ -181,22 +169,22 @@ impl Extractor {
 
     /// Counts an output that is going to be recorded.
     pub(crate) fn count(&self, output: &Output) {
-        if !output.rest.notes.is_empty() {
+        if output.may_lack_content() {
             self.watch.stats.error("extraction");
         }
-        if let Some((_, note)) =
-            output.problems.iter().find(|(problem, _)| matches!(problem, Problem::Rule | Problem::Unexpected))
+        if let Some((_, note)) = output
+            .found
+            .problems
+            .iter()
+            .find(|(problem, _)| matches!(problem, Problem::Rule | Problem::Unexpected))
         {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), note.clone());
-        }
-        if output.remark == Some(READ_TWICE) {
-            self.watch.warn("rules", &self.job, self.clock.now_ms(), READ_TWICE.to_owned());
         }
         if !output.duplicates.is_empty() {
             self.watch.stats.rule_health().count_duplicates(&output.duplicates);
         }
-        if !output.rest.counts.is_empty() {
-            let warnings = self.watch.stats.rule_health().count(&output.rest.counts);
+        if !output.found.extraction.counts.is_empty() {
+            let warnings = self.watch.stats.rule_health().count(&output.found.extraction.counts);
             warnings
                 .into_iter()
                 .for_each(|text| self.watch.warn("rules", &self.job, self.clock.now_ms(), text));

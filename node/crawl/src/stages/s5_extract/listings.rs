@@ -17,17 +17,17 @@ pub(crate) struct Listing {
 }
 
 pub(crate) fn review(output: &mut Output, has_rounds: bool) -> Listing {
-    let next = output.next_page.as_ref();
+    let next = output.found.next_page.as_ref();
     // A cursor in the URL is a plain link to the engine, but a recrawl must not repeat an old one.
     if let Some(next) = next
         && next.request.is_plain()
         && has_rounds
     {
-        output.rest.follow.retain(|link| link.url != next.url);
-        output.requests.push(next.clone());
+        output.found.extraction.follow.retain(|link| link.url != next.url);
+        output.found.requests.push(next.clone());
     }
     let mut has_dependents = false;
-    for planned in &output.requests {
+    for planned in &output.found.requests {
         has_dependents |=
             planned.request.depends_on_page() && !next.is_some_and(|next| next.is_same(planned));
     }
@@ -37,14 +37,19 @@ pub(crate) fn review(output: &mut Output, has_rounds: bool) -> Listing {
         has_dependents,
         makes_requests: has_dependents || next.is_some(),
         // A key may move to another page, a file or header may change, and a listing's end depends on the pages before it.
-        reads_again: keyed > 1 || has_files || output.repeats.is_some() || output.depends_on_headers,
-        may_lack_next_page: next.is_none() && (output.failed || !output.rest.notes.is_empty()),
+        reads_again: keyed > 1
+            || has_files
+            || output.found.repeats.is_some()
+            || output.found.depends_on_headers,
+        may_lack_next_page: next.is_none() && (output.failed || output.may_lack_content()),
     }
 }
 
 /// The redirect of a plain link does not remember the URL that had the parameter.
 pub(super) fn warn_of_redirect(output: &Output, plan: &Plan<'_>, reporter: &Reporter) {
-    let Some(next) = output.next_page.as_ref().filter(|next| next.request.paging.is_some()) else { return };
+    let Some(next) = output.found.next_page.as_ref().filter(|next| next.request.paging.is_some()) else {
+        return;
+    };
     let url = &plan.work.task.url;
     if plan.work.task.via.is_empty() || url.contains('?') || !plan.request().is_plain() {
         return;

@@ -3,18 +3,18 @@
 mod days;
 pub(crate) mod extractor;
 pub(crate) mod listings;
+pub(crate) mod outline;
 pub(crate) mod page;
 
 use dolomedes_document::scan::{ContentType, DocumentKind};
 use dolomedes_items::Output;
 use dolomedes_netproto::fetch::{Cut, Fetched};
-use dolomedes_rules::Problem;
 use dolomedes_sink::record::UrlOutcome;
 
 use self::page::{Parsed, RuleResults, parse_response};
 use crate::{
     links::rules::Source,
-    model::{shortfall::Kind, task::TaskKind},
+    model::task::TaskKind,
     observe,
     stages::{Draft, Links, s1_plan::Plan},
     status::reporter::Reporter,
@@ -50,15 +50,12 @@ pub(crate) fn read_links(
         let _span = observe::parse_span();
         parse_response(source, response, results, draft)
     };
-    let Parsed { links, traps, warnings, is_page } =
+    let Parsed { links, traps, is_page } =
         if response.body.len() <= INLINE_BODY { parse() } else { tokio::task::block_in_place(parse) };
     for reason in traps {
         if reporter.stats().skip(&reason.pattern) {
             reporter.warn("traps", format!("{reason}; skipping its links (--traps off follows them)"));
         }
-    }
-    for (topic, text) in warnings {
-        reporter.warn(topic, text);
     }
     let counts = &draft.page.links;
     let wants_links = source.rules.max_depth != Some(0)
@@ -82,33 +79,17 @@ pub(crate) fn read_links(
 /// Moves the items, the content and the problems of an extraction into the draft.
 pub(crate) fn keep(output: Output, plan: &Plan<'_>, draft: &mut Draft, reporter: &Reporter) {
     listings::warn_of_redirect(&output, plan, reporter);
-    for warning in output.warnings {
-        reporter.warn("rules", warning);
-    }
-    for (problem, cause) in output.problems {
-        match problem {
-            Problem::Rule => draft.shortfalls.add(Kind::Rule, cause),
-            Problem::Document => draft.shortfalls.add(Kind::Extraction, cause),
-            Problem::Unexpected => draft.shortfalls.add(Kind::Listing, cause),
-            Problem::Encoding => draft.shortfalls.add(Kind::Encoding, cause),
-            Problem::Markup => {}
-        }
-    }
-    if let Some(cause) = output.field_error {
-        draft.shortfalls.add(Kind::Field, cause);
-    }
+    draft.diagnostics.add_problems(&output.found.problems);
     if let Some(request) = &mut draft.optional.request {
-        request.repeats = output.repeats;
+        request.repeats = output.found.repeats;
     }
     if let Some(content) = &mut draft.optional.content {
-        *content = output.rest.content;
+        *content = output.found.extraction.content;
     }
-    if output.metadata.is_some() {
-        draft.optional.metadata = output.metadata;
+    if output.found.metadata.is_some() {
+        draft.optional.metadata = output.found.metadata;
     }
     draft.items = output.lines;
-    draft.page.notes.extend(output.rest.notes);
-    draft.page.notes.extend(output.remark.map(str::to_owned));
     if output.title.is_some() {
         draft.page.title = output.title;
     }

@@ -18,11 +18,12 @@ use dolomedes_document::{
 };
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
-use dolomedes_rules::{Follow, Planned, RuleSet, UNDECODABLE};
+use dolomedes_rules::{Follow, Planned, RuleSet};
 use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason};
 use http::{HeaderMap, header};
 use url::Url;
 
+use super::outline::{charset_hints, review};
 use crate::{
     links::{
         actions,
@@ -30,7 +31,8 @@ use crate::{
         skips::Skips,
     },
     model::{
-        shortfall::{Kind, Shortfalls},
+        diagnostics::Diagnostics,
+        shortfall::Kind,
         task::{Task, TaskKind},
     },
     stages::{Draft, Links},
@@ -38,8 +40,6 @@ use crate::{
 
 /// Different session ids on one page that suggest that they are something else.
 const SESSION_IDS: usize = 4;
-/// Maximum number of notes per record.
-const MAX_NOTES: usize = 8;
 /// Maximum total size of one page's outlink messages.
 const OUTLINK_BYTES: usize = 8 << 20;
 
@@ -53,8 +53,6 @@ pub(crate) struct Parsed {
     pub links: Links,
     /// One entry for each link that was skipped as part of a trap.
     pub traps: Vec<SuspectedTrap>,
-    /// For the user, each with its topic.
-    pub warnings: Vec<(&'static str, String)>,
     /// False for a sitemap that robots.txt or an index named.
     pub is_page: bool,
 }
@@ -107,13 +105,12 @@ pub(crate) fn parse_response(
         rules,
         task,
         record: &mut draft.page,
-        shortfalls: &mut draft.shortfalls,
+        diagnostics: &mut draft.diagnostics,
         outlinks: Vec::new(),
         known: Vec::new(),
         traps: Vec::new(),
         skips: &mut draft.skips,
         has_links: false,
-        warnings: Vec::new(),
         outlink_room: OUTLINK_BYTES,
         nofollow_page: false,
         leads_to: None,
@@ -143,7 +140,7 @@ pub(crate) fn parse_response(
     // A URL is fetched once, so a page that was announced as a sitemap still has to be read as a page.
     let is_page = task.kind == TaskKind::Page || is_html && source.scope(source.url).is_in();
     if readable && is_page && task.kind != TaskKind::Page {
-        basket.note(|| "it was announced as a sitemap, but is an HTML page; its links were read".into());
+        basket.diagnostics.note("it was announced as a sitemap, but is an HTML page; its links were read");
     }
     match task.kind {
         _ if source.request.download.is_some() => {}
@@ -157,7 +154,9 @@ pub(crate) fn parse_response(
                 if follow.data_hash.is_some() && charset.is_some() {
                     let hints =
                         CharsetHints { header: charset, tld: None, is_xml: kind != DocumentKind::Text };
-                    basket.record.notes.extend(scan::decode(body, hints).correction(charset));
+                    if let Some(note) = scan::decode(body, hints).correction(charset) {
+                        basket.diagnostics.note(note);
+                    }
                 }
                 basket.rule_links();
                 basket.header_links(url, headers);
@@ -184,8 +183,8 @@ pub(crate) fn parse_response(
     // With links, it may be the site's index page. One that an index names may be any page.
     if is_html && task.kind == (TaskKind::Sitemap { nesting: 0 }) && basket.record.links.found == 0 {
         basket
-            .shortfalls
-            .add(Kind::Sitemap, "robots.txt names it as a sitemap, but it is a page without links");
+            .diagnostics
+            .lose(Kind::Sitemap, "robots.txt names it as a sitemap, but it is a page without links");
     }
     basket.built_requests();
     let links = Links {
@@ -195,7 +194,7 @@ pub(crate) fn parse_response(
         depend_on_depth: basket.has_links,
         go_first: basket.go_first,
     };
-    Parsed { links, traps: basket.traps, warnings: basket.warnings, is_page }
+    Parsed { links, traps: basket.traps, is_page }
 }
 
 /// See [`trap::is_secondary`].
@@ -221,9 +220,8 @@ struct LinkCollector<'a> {
     known: Vec<u128>,
     traps: Vec<SuspectedTrap>,
     skips: &'a mut Skips,
-    shortfalls: &'a mut Shortfalls,
+    diagnostics: &'a mut Diagnostics,
     has_links: bool,
-    warnings: Vec<(&'static str, String)>,
     /// Bytes left for outlinks.
     outlink_room: usize,
     nofollow_page: bool,
@@ -239,35 +237,12 @@ impl LinkCollector<'_> {
         self.record.last_modified = text(header::LAST_MODIFIED);
     }
 
-    fn note(&mut self, note: impl FnOnce() -> String) {
-        if self.record.notes.len() < MAX_NOTES {
-            let note = note();
-            if !self.record.notes.contains(&note) {
-                self.record.notes.push(note);
-            }
-        }
-    }
-
-    /// A note on data that is dropped.
-    fn lose(&mut self, kind: Kind, cause: &str) {
-        self.note(|| cause.to_owned());
-        self.shortfalls.add(kind, cause);
-    }
-
-    /// The same for links, unless they would not have been followed anyway.
+    /// Reports links that are dropped. That is a loss unless they would not have been followed anyway.
     fn lose_links(&mut self, cause: &str) {
         if self.nofollow_page || self.withheld().is_some() {
-            self.note(|| cause.to_owned());
+            self.diagnostics.note(cause);
         } else {
-            self.lose(Kind::Links, cause);
-        }
-    }
-
-    /// A note that the user also gets as a warning.
-    fn warn(&mut self, topic: &'static str, text: String) {
-        if self.warnings.len() < MAX_NOTES && self.warnings.iter().all(|(_, known)| *known != text) {
-            self.note(|| text.clone());
-            self.warnings.push((topic, text));
+            self.diagnostics.lose(Kind::Links, cause);
         }
     }
 
@@ -276,7 +251,7 @@ impl LinkCollector<'_> {
         let links = &mut self.record.links;
         links.found = links.found.saturating_add(u32::try_from(uncounted).unwrap_or(u32::MAX));
         if uncounted >= MAX_LINKS {
-            self.lose(Kind::Links, "the page has too many links; the rest were ignored");
+            self.diagnostics.lose(Kind::Links, "the page has too many links; the rest were ignored");
         }
         let mut taken = HashSet::new();
         for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
@@ -305,20 +280,11 @@ impl LinkCollector<'_> {
         headers: &HeaderMap,
         robots: MetaRobots,
     ) {
-        let is_xml = kind == DocumentKind::Xhtml;
-        let hints = CharsetHints {
-            header: content_type.and_then(|parsed| parsed.charset.as_deref()),
-            tld: url.host_str().and_then(|host| host.rsplit('.').next()),
-            is_xml,
-        };
+        let hints = charset_hints(url, content_type, kind);
         let text = scan::decode(body, hints);
         self.record.charset = Some(text.encoding.name().to_ascii_lowercase());
-        self.record.notes.extend(text.correction(hints.header));
-        if text.replaced {
-            self.note(|| "bytes that are invalid in the page's charset were replaced".into());
-        }
         let options = ScanOptions {
-            syntax: if is_xml { Syntax::Xml } else { Syntax::Html },
+            syntax: if hints.is_xml { Syntax::Xml } else { Syntax::Html },
             assets: self.rules.assets,
             agent: &self.rules.agent,
             ..ScanOptions::default()
@@ -330,26 +296,8 @@ impl LinkCollector<'_> {
         let absolute = |href: &str| scan::resolve_one(href, &base, text.encoding);
         self.record.canonical = page.canonical.as_deref().and_then(absolute).map(String::from);
         self.directives(robots.union(page.robots));
-        let is_garbled = |part: &str| part.contains(char::REPLACEMENT_CHARACTER);
-        if text.replaced && page.title.as_deref().is_some_and(is_garbled) {
-            self.shortfalls.add(Kind::Encoding, format!("the title: {UNDECODABLE}"));
-        }
-        if text.replaced && self.withheld().is_none() && page.links.iter().any(|link| is_garbled(&link.href))
-        {
-            self.shortfalls.add(Kind::Encoding, format!("a link: {UNDECODABLE}"));
-        }
-        if page.capped.links {
-            self.lose_links("the page has too many links; the rest were ignored");
-        }
-        // These are inline images and junk, and no URLs that a server would accept.
-        for (hit, what) in [
-            (page.capped.attributes, "a tag has too many attributes; the rest were ignored"),
-            (page.capped.values, "an attribute longer than 64 KiB was ignored"),
-        ] {
-            if hit {
-                self.note(|| what.into());
-            }
-        }
+        let wants_links = !self.nofollow_page && self.withheld().is_none();
+        review(&text, hints, &page, wants_links, self.diagnostics);
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
         if let Some(guard) = &self.rules.actions {
             for (href, mark) in scan::action_links::find(&text.text, options.syntax) {
@@ -379,7 +327,7 @@ impl LinkCollector<'_> {
                 && session_ids.len() == SESSION_IDS
             {
                 let (name, host) = (id.split('=').next().unwrap_or_default(), host_key(url));
-                self.warn("session ids", format!(
+                self.diagnostics.warn("session ids", format!(
                     "links on {host} that differ only in `{name}` count as one URL, but one page has many values of it; if \
                      it selects content, pass --keep-tracking --fresh"
                 ));
@@ -505,7 +453,7 @@ impl LinkCollector<'_> {
                 Some(reason) => {
                     self.record.links.followed -= 1;
                     self.record.links.trap += 1;
-                    self.note(|| reason.to_string());
+                    self.diagnostics.note(reason.to_string());
                     let detail = format!("{}: {}", reason.kind, reason.pattern);
                     self.skips.add(self.source, link.as_str(), SkipReason::Trap, Some(&detail));
                     self.traps.push(reason);
@@ -578,27 +526,29 @@ impl LinkCollector<'_> {
         self.skips.add(self.source, link, reason, None);
         match reason {
             SkipReason::TooMany => {
-                return self.lose(Kind::Links, "the page's links exceed 8 MiB; the rest were ignored");
+                return self
+                    .diagnostics
+                    .lose(Kind::Links, "the page's links exceed 8 MiB; the rest were ignored");
             }
             SkipReason::TooLong => {
                 const CAUSE: &str =
                     "link skipped: it is over the limit of 4096 bytes, or its request over 63 KiB";
                 if Url::parse(link).is_ok_and(|url| self.source.scope(&url).is_in()) {
-                    self.shortfalls.add(Kind::Links, CAUSE);
+                    return self.diagnostics.lose(Kind::Links, CAUSE);
                 }
-                return self.note(|| CAUSE.into());
+                return self.diagnostics.note(CAUSE);
             }
             SkipReason::AssetsHost => {
                 let url = Url::parse(link).ok();
                 let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
-                self.warn(
+                self.diagnostics.warn(
                     "assets",
                     format!("the assets on {host} are left out; --assets-host {host} fetches them"),
                 );
             }
             SkipReason::Logout | SkipReason::Action => {
                 if let Ok(url) = dolomedes_document::url::canonical::parse(link, &self.rules.canonical) {
-                    self.warn("actions", actions::warning(&url, reason));
+                    self.diagnostics.warn("actions", actions::warning(&url, reason));
                 }
             }
             _ => {}

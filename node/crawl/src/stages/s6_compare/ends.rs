@@ -105,21 +105,22 @@ impl Ends {
             && named.iter().all(|name| rules.profile(name).is_none())
         {
             // The user has renamed or removed its rules, and the request is only repeated because it is known.
-            output.problems.retain(|(problem, _)| *problem != Problem::Rule);
+            for (problem, _) in output.found.problems.iter_mut().filter(|(it, _)| *it == Problem::Rule) {
+                *problem = Problem::Partial;
+            }
         } else if plan.reach() == Reach::Unlinked {
             // Nothing that depends on a replaced page is wanted.
-            output.requests.retain(|planned| !planned.request.depends_on_page());
-            output.next_page = None;
+            output.found.requests.retain(|planned| !planned.request.depends_on_page());
+            output.found.next_page = None;
         } else if let Some(cause) = self.fault(plan, rules, body, output) {
             output.missed.clear();
             if let Some(last) = plan.memory.body.as_ref().and_then(|body| body.items.as_ref()) {
                 output.digests.keep_missing(last);
             }
-            output.rest.notes.push(cause.clone());
-            output.problems.push((Problem::Unexpected, cause));
+            output.found.problems.push((Problem::Unexpected, cause));
         }
         // A menu may be on every page, so a rule with items or further pages says more.
-        let lists = output.listings.iter().rev().filter(|page| page.is_list && page.layout.is_some());
+        let lists = output.found.listings.iter().rev().filter(|page| page.is_list && page.layout.is_some());
         let page = lists.max_by_key(|page| rules.profile(&page.rule).is_some_and(|rule| rule.has_each))?;
         let mut listed = Listed {
             next_link: String::new(),
@@ -138,7 +139,7 @@ impl Ends {
                 "rule `{}` no longer selects the link to the next page, which the page still has",
                 listed.rule
             );
-            output.problems.push((Problem::Unexpected, cause));
+            output.found.problems.push((Problem::Unexpected, cause));
             listed.next_link.clone_from(&last.next_link);
             listed.was_broken = true;
         }
@@ -163,15 +164,17 @@ impl Ends {
         let expected = self.expected(plan, rules)?;
         let paging = plan.request().paging.as_ref();
         let is_at_end = paging.is_some_and(|it| it.is_past_end());
-        let page = output.listings.iter().find(|page| page.rule == expected.rule);
+        let page = output.found.listings.iter().find(|page| page.rule == expected.rule);
         let cause = match page {
-            _ if output.problems.iter().any(|(problem, _)| *problem == Problem::Unexpected) => return None,
+            _ if output.found.problems.iter().any(|(problem, _)| *problem == Problem::Unexpected) => {
+                return None;
+            }
             Some(page) if page.layout.is_some() => {
                 paging.filter(|it| it.is_probe)?;
                 "the page before it has lost its entries, although the listing goes on"
             }
             Some(page) if matches!(page.ending, Some(Ending::Repeats | Ending::RepeatsFirst)) => return None,
-            _ if output.problems.iter().any(|(problem, _)| *problem == Problem::Document) => {
+            _ if output.found.problems.iter().any(|(problem, _)| *problem == Problem::Document) => {
                 "it cannot be read"
             }
             _ if is_at_end => return None,
@@ -195,13 +198,13 @@ impl Ends {
                 );
             }
         };
-        if let Some(next) = &output.next_page {
+        if let Some(next) = &output.found.next_page {
             add(&next.url, &next.request, next.request.paging.is_none());
             return Some(String::new());
         }
         let mut found = None;
-        let links = output.rest.follow.iter().map(|link| (&link.url, &plain));
-        for (url, request) in links.chain(output.requests.iter().map(|it| (&it.url, &it.request))) {
+        let links = output.found.extraction.follow.iter().map(|link| (&link.url, &plain));
+        for (url, request) in links.chain(output.found.requests.iter().map(|it| (&it.url, &it.request))) {
             let is_for_rule = request.rules.is_empty() || request.rules.contains(&listed.rule);
             if is_for_rule
                 && url[url::Position::BeforePath..].contains("page")
@@ -238,11 +241,11 @@ impl Ends {
                 .filter(|it| it.is_promised)
                 .map(|_| "the page that the listing's cursor names does not exist".to_owned());
             if let Some(cause) = promised.or_else(|| plan.request().paging.as_ref()?.deficit()) {
-                draft.shortfalls.add(Kind::Listing, cause);
+                draft.diagnostics.lose(Kind::Listing, cause);
             }
         }
         let remembered = self.remembered(plan, rules)?;
-        let seems_to_end = (is_missing || draft.page.error.is_none()) && !draft.shortfalls.hide_content();
+        let seems_to_end = (is_missing || draft.page.error.is_none()) && !draft.diagnostics.hide_content();
         if seems_to_end
             && !is_redirect
             && let Some(probe) = rules.rules.probe_after(&plan.work.url, plan.request())
@@ -257,6 +260,6 @@ impl Ends {
             links.leads_to = message.fingerprint;
             links.messages.push(message);
         }
-        Some(Listed { was_broken: is_redirect || draft.shortfalls.has(Kind::Listing), ..remembered.clone() })
+        Some(Listed { was_broken: is_redirect || draft.diagnostics.has(Kind::Listing), ..remembered.clone() })
     }
 }

@@ -36,8 +36,14 @@ impl Found {
         draft: &Draft,
     ) -> Self {
         let mut contents = Contents { rules_version: rules.id.clone(), ..Contents::default() };
-        for ((((name, counts), filled), names), &left_out) in
-            output.rest.counts.iter().zip(&output.filled).zip(&output.field_names).zip(&output.left_out)
+        for ((((name, counts), filled), names), &left_out) in output
+            .found
+            .extraction
+            .counts
+            .iter()
+            .zip(&output.found.filled)
+            .zip(&output.found.field_names)
+            .zip(&output.found.left_out)
         {
             let mut rule = RuleContents {
                 name: name.clone(),
@@ -53,7 +59,7 @@ impl Found {
                     rule.checksums.push(checksum(&item.digest()));
                 }
             }
-            if let Some(page) = output.listings.iter().find(|page| page.rule == *name) {
+            if let Some(page) = output.found.listings.iter().find(|page| page.rule == *name) {
                 let is_numbered = plan.request().paging.as_ref().is_some_and(|paging| paging.rule() == name);
                 rule.differs = is_numbered.then_some(page.ending != Some(Ending::RepeatsFirst));
                 rule.is_empty_list = page.is_empty_list();
@@ -65,10 +71,10 @@ impl Found {
             contents.rules.push(rule);
         }
         contents.unkeyed = output.unkeyed.iter().copied().map(short).collect();
-        contents.leads_on = !output.requests.is_empty() || !output.rest.follow.is_empty();
+        contents.leads_on = !output.found.requests.is_empty() || !output.found.extraction.follow.is_empty();
         let has_further_pages = listed.is_some() && (contents.leads_on || !rules.rules.follow_only());
         contents.is_open |= has_further_pages && draft.skips.counts.contains_key(&SkipReason::Depth);
-        contents.is_open |= output.next_page.is_some() && links.leads_to.is_none();
+        contents.is_open |= output.found.next_page.is_some() && links.leads_to.is_none();
         let new = links.messages.iter().filter_map(|link| link.fingerprint);
         contents.links = new.chain(links.known.iter().copied()).map(short).collect();
         Self { contents, is_partial: output.lacks_key, listed }
@@ -78,7 +84,7 @@ impl Found {
         let is_redirect = draft.page.redirect_to.is_some() && self.contents.rules.is_empty();
         match (end, draft.page.status) {
             (End::Refused(_), _) if plan.memory.body.is_none() => Coverage::Whole,
-            _ if self.is_partial || draft.shortfalls.hide_content() => Coverage::Partial,
+            _ if self.is_partial || draft.diagnostics.hide_content() => Coverage::Partial,
             _ if draft.is_missing() => Coverage::Missing,
             _ if end.error().is_some() => Coverage::Partial,
             (_, Some(304)) => Coverage::Unchanged,

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Digests, Missed, RuleVersion};
-use dolomedes_netproto::fetch::Cut;
 use dolomedes_options::ChangeBy;
 use dolomedes_raft::{
     command::{
@@ -148,7 +147,7 @@ impl Comparer {
         match (&mut found, &mut memory.body) {
             (Some(Found::Body(new)), last) if new.etag.is_some() || new.last_modified.is_some() => {
                 new.capture = archived.map(|(exchange, large)| Capture::of(exchange, large));
-                new.shortfalls = draft.shortfalls.at(&draft.page.url, false);
+                new.shortfalls = draft.diagnostics.shortfalls(&draft.page.url, false);
                 self.review_download(plan, new, last.as_ref(), draft);
             }
             (Some(Found::NotModified), Some(last)) => {
@@ -175,7 +174,7 @@ impl Comparer {
             let is_missing_seed = draft.page.status == Some(404) && plan.work.task.is_seed();
             let never_existed = is_missing_seed && (plan.round() == 0 || memory.never_existed);
             if never_existed {
-                draft.shortfalls.add_error(ErrorCode::Status(404));
+                draft.diagnostics.add_error(ErrorCode::Status(404));
             }
             let (result, lost) = memory.update(found, self.change_by, plan.returns());
             memory.never_existed = never_existed;
@@ -200,9 +199,10 @@ impl Comparer {
         {
             const CAUSE: &str = "the page has too many items to compare; they count as new at each visit";
             body.items = None;
-            draft.page.notes.push(CAUSE.into());
             if self.only_changes {
-                draft.shortfalls.add(Kind::Rule, CAUSE);
+                draft.diagnostics.lose(Kind::Rule, CAUSE);
+            } else {
+                draft.diagnostics.note(CAUSE);
             }
         }
         self.mark(plan, change, draft);
@@ -244,7 +244,7 @@ impl Comparer {
         }
         match page.status? {
             _ if draft.is_missing() => Some(Found::Gone),
-            _ if page.error.is_some() || page.cap.as_deref() == Some(Cut::Incomplete.as_str()) => None,
+            _ if page.error.is_some() || draft.ended_early() => None,
             304 if plan.conditional.is_some() => Some(Found::NotModified),
             200..=299 => body.take().map(Found::Body),
             status => {

@@ -47,8 +47,8 @@ pub(crate) fn body(
 ) -> Option<Box<Body>> {
     let digest = Body::parse_digest(record.digest.as_deref()?).filter(|_| !output.failed)?;
     let mut body = Box::new(Body { digest, headers: headers_hash(response), ..Body::default() });
-    body.content = output.rest.content.as_ref().map(|content| xxh3_64(content.as_bytes()));
-    if record.truncated || !output.rest.notes.is_empty() {
+    body.content = output.found.extraction.content.as_ref().map(|content| xxh3_64(content.as_bytes()));
+    if record.truncated || output.may_lack_content() {
         return Some(body);
     }
     body.context = Some(plan.context(rules));

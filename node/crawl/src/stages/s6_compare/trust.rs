@@ -21,7 +21,7 @@ impl Comparer {
         new.set_downloaded(last, plan.doubt, plan.revisit.granted.modified_ms, self.reporter.now_ms());
         let (Some(doubt), Some(last)) = (plan.doubt, last) else { return };
         if let Some(reason) = doubt.reason() {
-            draft.page.notes.push(format!("it was downloaded in full, because {reason}"));
+            draft.diagnostics.note(format!("it was downloaded in full, because {reason}"));
         }
         let was_hidden = doubt == Doubt::Contradicted || new.passes_for(last);
         // A weak ETag allows other bytes, such as a timestamp, so without other evidence only the results count.
@@ -41,7 +41,7 @@ impl Comparer {
         self.reporter.warn("stale answers", text);
         let was_lost = std::mem::replace(&mut plan.revisit.trust.is_lost, true);
         if !was_lost && plan.revisit.trust.used_in == Some(plan.round()) {
-            draft.shortfalls.add(
+            draft.diagnostics.lose(
                 Kind::Stale,
                 format!("the pages of {host} that answered 304 earlier in this round may have changed too"),
             );

@@ -88,7 +88,7 @@ impl Downloads {
         loop {
             let (link, id) = item.next_file()?;
             let Ok(url) = Url::parse(link) else {
-                draft.shortfalls.add(Kind::Download, "the link to the file is not a URL");
+                draft.diagnostics.lose(Kind::Download, "the link to the file is not a URL");
                 self.fail_file(item, "it is not a URL".into());
                 continue;
             };
@@ -121,8 +121,8 @@ impl Downloads {
             };
             if is_wanted {
                 draft
-                    .shortfalls
-                    .add(Kind::Download, format!("{} is not fetched: {cause}", redact::url_and_query(link)));
+                    .diagnostics
+                    .lose(Kind::Download, format!("{} is not fetched: {cause}", redact::url_and_query(link)));
             }
             self.fail_file(item, cause);
         }
@@ -150,8 +150,7 @@ impl Downloads {
         }
         let Some(mut item) = Held::decode(&download.item) else {
             const CAUSE: &str = "the item that waited for this file is unreadable";
-            draft.page.notes.push(CAUSE.into());
-            draft.shortfalls.add(Kind::Download, CAUSE);
+            draft.diagnostics.lose(Kind::Download, CAUSE);
             return None;
         };
         let link = item.next_file().and_then(|(link, _)| Url::parse(link).ok());
@@ -230,6 +229,6 @@ fn file_of(
         }
         _ => "it redirects out of scope; allow the target with --assets-host",
     };
-    draft.shortfalls.add(Kind::Download, cause);
+    draft.diagnostics.lose(Kind::Download, cause);
     Err(cause.to_owned())
 }

@@ -82,21 +82,19 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn record(&self, plan: &Plan<'_>, parts: Parts, mut draft: Draft) -> Visited {
+    pub(crate) fn record(&self, plan: &Plan<'_>, parts: Parts, draft: &mut Draft) -> Visited {
         let Parts { end, links, compared, exchange, mut extras } = parts;
         let Compared { mut visit, capture, confirmed, is_dispensable, .. } = compared;
-        let mut outcome = outcome(plan, end, &draft);
+        let mut outcome = outcome(plan, end, draft);
         if let Some(code) = end.error().filter(|code| !shortfall::is_intended(*code)) {
-            draft.shortfalls.add_error(code);
+            draft.diagnostics.add_error(code);
         }
-        if is_dispensable {
-            draft.shortfalls = Default::default();
-            if let Outcome::Dead { units, bytes, .. } = outcome {
-                outcome = Outcome::Done { units, bytes };
-            }
+        if !is_dispensable {
+            let is_retryable = matches!(outcome, Outcome::Dead { .. });
+            draft.optional.shortfalls = draft.diagnostics.shortfalls(&draft.page.url, is_retryable);
+        } else if let Outcome::Dead { units, bytes, .. } = outcome {
+            outcome = Outcome::Done { units, bytes };
         }
-        draft.optional.shortfalls =
-            draft.shortfalls.at(&draft.page.url, matches!(outcome, Outcome::Dead { .. }));
         draft.optional.shortfalls.extend(confirmed);
         if !draft.optional.shortfalls.is_empty() && self.frontier.has_account() {
             visit.shortfalls.clone_from(&draft.optional.shortfalls);
@@ -110,18 +108,19 @@ impl Recorder {
         }
         extras.visit = Some(visit);
         extras.capture = capture;
-        extras.skipped = self.take_skips(&mut draft);
-        self.count(plan, end, &draft);
+        extras.skipped = self.take_skips(draft);
+        draft.page.notes = draft.diagnostics.notes();
+        self.count(plan, end, draft);
         // The end of a redirect is no failure.
         let class =
             if end == End::Retired { Class::Redirect } else { end.outcome().class(end.error().is_some()) };
-        let line = line(&draft);
+        let line = line(draft);
         Visited {
             record: Some(Recorded {
                 trace_id: plan.identity,
                 class,
                 line,
-                items: draft.items,
+                items: std::mem::take(&mut draft.items),
                 exchange,
                 _room: None,
             }),
@@ -157,7 +156,7 @@ impl Recorder {
             self.reporter.stats().count_actions(pattern, count);
         }
         if skips.is_cut {
-            draft.page.notes.push("its skipped links exceed 16 MiB; the rest are only counted".into());
+            draft.diagnostics.note("its skipped links exceed 16 MiB; the rest are only counted");
         }
         self.reporter.stats().count_skips(&skips.counts);
         draft.optional.skips = skips.counts;
@@ -192,9 +191,8 @@ impl Recorder {
 
 /// A URL becomes a dead letter, which `--retry-failed` reaches, if another attempt could give more.
 fn outcome(plan: &Plan<'_>, end: End, draft: &Draft) -> Outcome {
-    const ENDED_EARLY: ErrorCode = ErrorCode::Body(Cut::Incomplete);
     // A redrive would write the page's items a second time.
-    if draft.shortfalls.has(Kind::Listing)
+    if draft.diagnostics.has(Kind::Listing)
         && draft.items.is_empty()
         && end.error().is_none_or(shortfall::is_intended)
     {
@@ -207,7 +205,7 @@ fn outcome(plan: &Plan<'_>, end: End, draft: &Draft) -> Outcome {
         End::Answered(outcome, error) => {
             units = u32::from(outcome == UrlOutcome::Fetched);
             bytes = draft.page.bytes_decoded;
-            let ended_early = draft.shortfalls.has(Kind::Page(ENDED_EARLY)).then_some(ENDED_EARLY);
+            let ended_early = draft.ended_early().then_some(ErrorCode::Body(Cut::Incomplete));
             error.filter(|code| code.may_pass()).or(ended_early)
         }
         End::GivenUp(_, code) => Some(code),

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::{AuthorityService, Record, Rotation, View, blocking, certify, no_key};
+use crate::api::{Answer, there};
 
 /// Timeout of one call to another node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -26,7 +27,7 @@ impl Certificates for AuthorityService {
     async fn sync_credentials(
         &self,
         request: Request<v1::SyncCredentialsRequest>,
-    ) -> Result<Response<v1::SyncCredentialsReply>, Status> {
+    ) -> Answer<v1::SyncCredentialsReply> {
         // Any node may ask, because the credentials come from the leader.
         caller_key(&request)?;
         self.rotation()?.clone().sync().await.map(Response::new)
@@ -35,15 +36,12 @@ impl Certificates for AuthorityService {
     async fn get_credentials(
         &self,
         request: Request<v1::GetCredentialsRequest>,
-    ) -> Result<Response<v1::GetCredentialsReply>, Status> {
+    ) -> Answer<v1::GetCredentialsReply> {
         let (rotation, key) = (self.rotation()?, caller_key(&request)?);
         rotation.credentials(&rotation.meta()?, &key).await.map(Response::new)
     }
 
-    async fn get_ca_key(
-        &self,
-        request: Request<v1::GetCaKeyRequest>,
-    ) -> Result<Response<v1::GetCaKeyReply>, Status> {
+    async fn get_ca_key(&self, request: Request<v1::GetCaKeyRequest>) -> Answer<v1::GetCaKeyReply> {
         let (rotation, key) = (self.rotation()?, caller_key(&request)?);
         let view = View::read_local(&rotation.meta()?, &rotation.authority).await?;
         let caller = enrolled_with(&view, &key)?;
@@ -104,9 +102,8 @@ impl Rotation {
         let _changing = changing.map_err(|_| Status::unavailable("it is still changing its credentials"))?;
         let key = self.authority.public_key().map_err(|error| Status::internal(error.to_string()))?;
         let here = |group, _| async move { self.credentials(&group, &key).await };
-        let there =
-            |channel, request| async move { CertificatesClient::new(channel).get_credentials(request).await };
-        let asking = self.api.serve(META, Request::new(v1::GetCredentialsRequest {}), here, there);
+        let there = there!(CertificatesClient.get_credentials);
+        let asking = self.api.rpc.serve(META, Request::new(v1::GetCredentialsRequest {}), here, there);
         let reply = timeout(CALL_TIMEOUT, asking).await;
         let reply =
             reply.map_err(|_| Status::unavailable("it cannot reach the leader of group 0"))??.into_inner();
@@ -139,9 +136,8 @@ impl Rotation {
         let missing = || Status::unavailable("no member of group 0 gave it the new CA's key");
         let ask = |holder| async move {
             let request = Request::new(v1::GetCaKeyRequest { ca: certificate.to_owned() });
-            let there =
-                |channel, request| async move { CertificatesClient::new(channel).get_ca_key(request).await };
-            let reply = self.api.serve_on(holder, request, |_| async { Err(missing()) }, there).await?;
+            let there = there!(CertificatesClient.get_ca_key);
+            let reply = self.api.rpc.serve_on(holder, request, |_| async { Err(missing()) }, there).await?;
             ClusterCa::from_pem(self.api.node.cluster(), certificate, &reply.get_ref().key)
                 .map_err(|_| missing())
         };

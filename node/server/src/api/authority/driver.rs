@@ -13,6 +13,7 @@ use futures_util::StreamExt as _;
 use tonic::{Request, Status};
 
 use super::{Rotation, View};
+use crate::api::there;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Time for a node to fetch its credentials and the CA's key, and to close its old connections.
@@ -98,11 +99,9 @@ impl Rotation {
     }
 
     async fn sync_node(self: &Arc<Self>, node: u64, revision: u64) -> Result<(), String> {
-        let there = |channel, request| async move {
-            CertificatesClient::new(channel).sync_credentials(request).await
-        };
+        let there = there!(CertificatesClient.sync_credentials);
         let request = Request::new(v1::SyncCredentialsRequest {});
-        let syncing = self.api.serve_on(node, request, |_| self.clone().sync(), there);
+        let syncing = self.api.rpc.serve_on(node, request, |_| self.clone().sync(), there);
         match tokio::time::timeout(SYNC_TIMEOUT, syncing).await {
             Ok(Ok(reply)) if reply.get_ref().revision >= revision => Ok(()),
             Ok(Ok(_)) => Err("it has installed older credentials".to_owned()),

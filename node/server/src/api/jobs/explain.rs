@@ -7,11 +7,7 @@ use dolomedes_crawl::{
     crawl::explain::{self, Evidence, Facts},
 };
 use dolomedes_document::url::{canonical, host_key};
-use dolomedes_netproto::wire::v1::{
-    self,
-    explain_client::ExplainClient,
-    explain_server::{Explain, ExplainServer},
-};
+use dolomedes_netproto::wire::v1::{self, explain_client::ExplainClient, explain_server::Explain};
 use dolomedes_raft::{
     command::shards::{Query, owner, shard_name, slot_of},
     group::Group,
@@ -22,8 +18,8 @@ use tonic::{Request, Response, Status};
 
 use super::{bad, config_of, find, queue_name, shards::find_ended};
 use crate::{
-    api::{Api, read},
-    jobs::{Jobs, Spec, job_of},
+    api::{Answer, Api, read, there},
+    jobs::{Spec, job_of},
 };
 
 /// How long a node may search its files. The client must get an answer before its own timeout.
@@ -33,12 +29,7 @@ const CONCURRENT_SEARCHES: usize = 2;
 
 pub(in crate::api) struct ExplainService {
     api: Api,
-    jobs: Arc<Jobs>,
     searches: Arc<Semaphore>,
-}
-
-pub(in crate::api) fn service(api: Api, jobs: Arc<Jobs>) -> ExplainServer<ExplainService> {
-    ExplainServer::new(ExplainService { api, jobs, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)) })
 }
 
 fn internal(error: impl Into<anyhow::Error>) -> Status {
@@ -47,18 +38,15 @@ fn internal(error: impl Into<anyhow::Error>) -> Status {
 
 #[tonic::async_trait]
 impl Explain for ExplainService {
-    async fn why(&self, request: Request<v1::WhyRequest>) -> Result<Response<v1::WhyReply>, Status> {
+    async fn why(&self, request: Request<v1::WhyRequest>) -> Answer<v1::WhyReply> {
         let group = self.api.node.group_of(&queue_name(&request.get_ref().name));
-        let there = |channel, request| async move { ExplainClient::new(channel).why(request).await };
-        self.api.serve(group, request, |group, request| self.answer(group, request), there).await
+        let there = there!(ExplainClient.why);
+        self.api.rpc.serve(group, request, |group, request| self.answer(group, request), there).await
     }
 
-    async fn search_node(
-        &self,
-        request: Request<v1::SearchNodeRequest>,
-    ) -> Result<Response<v1::SearchNodeReply>, Status> {
+    async fn search_node(&self, request: Request<v1::SearchNodeRequest>) -> Answer<v1::SearchNodeReply> {
         let here = |v1::SearchNodeRequest { name, url, .. }| async move {
-            let dirs = self.jobs.stored(&name).await.map_err(internal)?;
+            let dirs = self.api.store.stored(&name).await.map_err(internal)?;
             let turn = self.searches.clone().acquire_owned().await.map_err(internal)?;
             let search = move || {
                 let (_turn, mut found) = (turn, Evidence::default());
@@ -69,12 +57,15 @@ impl Explain for ExplainService {
             };
             spawn_blocking(search).await.map_err(internal)?.map_err(internal)
         };
-        let there = |channel, request| async move { ExplainClient::new(channel).search_node(request).await };
-        self.api.serve_on(request.get_ref().node, request, here, there).await
+        self.api.rpc.serve_on(request.get_ref().node, request, here, there!(ExplainClient.search_node)).await
     }
 }
 
 impl ExplainService {
+    pub(in crate::api) fn new(api: Api) -> Self {
+        Self { api, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)) }
+    }
+
     async fn answer(
         &self,
         group: Group,

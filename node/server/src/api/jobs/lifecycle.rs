@@ -14,7 +14,7 @@ use tonic::Status;
 use super::{bad, cancelled, check_sinks, config_of, describe, find, forbidden, queue_name};
 use crate::{
     api::{failed, read, submit},
-    jobs::{Changes, Policy, Spec, shards::settle},
+    jobs::{Changes, Policy, Spec, frontiers::settle},
 };
 
 /// The cluster version whose nodes notice updated and deleted jobs.
@@ -90,12 +90,7 @@ pub(super) async fn delete(
         return Ok(v1::DeleteJobReply { deleted: false });
     };
     let webhook = format!("{}{}", crate::jobs::spec::WEBHOOK_PREFIX, request.name);
-    submit(
-        &meta,
-        Command::SetCheckpoint { name: webhook, expect: None, value: None, keep: 0, guard: None },
-        None,
-    )
-    .await?;
+    submit(&meta, removal(webhook), None).await?;
     // Both commands are refused only if a concurrent call has already dropped the queue.
     let cancel = Command::SetQueueState { queue: info.id, state: QueueState::Cancelled };
     node.submit(group, cancel).await.map_err(failed)?;
@@ -112,15 +107,14 @@ async fn delete_checkpoints(meta: &Group, prefix: &str) -> Result<(), Status> {
         let found = read(meta, move |state| state.checkpoints(&prefix, None, CHECKPOINT_BATCH)).await?;
         let last = found.len() < CHECKPOINT_BATCH;
         for (name, _) in found {
-            submit(
-                meta,
-                Command::SetCheckpoint { name, expect: None, value: None, keep: 0, guard: None },
-                None,
-            )
-            .await?;
+            submit(meta, removal(name), None).await?;
         }
         if last {
             return Ok(());
         }
     }
+}
+
+fn removal(name: String) -> Command {
+    Command::SetCheckpoint { name, expect: None, value: None, keep: 0, guard: None }
 }

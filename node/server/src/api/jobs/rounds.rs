@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use dolomedes_netproto::wire::v1::{
-    self,
-    rounds_client::RoundsClient,
-    rounds_server::{Rounds, RoundsServer},
-};
+use dolomedes_netproto::wire::v1::{self, rounds_client::RoundsClient, rounds_server::Rounds};
 use dolomedes_raft::{
     cluster::ClusterNode,
     command::{
@@ -19,12 +15,12 @@ use dolomedes_raft::{
 };
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use super::{cancelled, config_of, find, queue_name};
 use crate::{
-    api::{Api, read, submit},
-    jobs::{Spec, shards::settle},
+    api::{Answer, Api, read, submit, there},
+    jobs::{Spec, frontiers::settle},
 };
 
 /// The most hosts at their budget whose URLs one call counts.
@@ -58,27 +54,17 @@ impl RoundService {
     }
 }
 
-pub(in crate::api) fn service(api: Api) -> RoundsServer<RoundService> {
-    RoundsServer::new(RoundService(api))
-}
-
 #[tonic::async_trait]
 impl Rounds for RoundService {
-    async fn refresh_job(
-        &self,
-        request: Request<v1::RefreshJobRequest>,
-    ) -> Result<Response<v1::RefreshJobReply>, Status> {
+    async fn refresh_job(&self, request: Request<v1::RefreshJobRequest>) -> Answer<v1::RefreshJobReply> {
         super::shards::require_whole(&request.get_ref().name)?;
-        self.0.require(SINCE, "job refresh").await?;
+        self.0.rpc.require(SINCE, "job refresh").await?;
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
-        let there = |channel, request| async move { RoundsClient::new(channel).refresh_job(request).await };
-        self.0.serve(group, request, |group, request| refresh(&self.0.node, group, request), there).await
+        let there = there!(RoundsClient.refresh_job);
+        self.0.rpc.serve(group, request, |group, request| refresh(&self.0.node, group, request), there).await
     }
 
-    async fn show_round(
-        &self,
-        request: Request<v1::ShowRoundRequest>,
-    ) -> Result<Response<v1::Round>, Status> {
+    async fn show_round(&self, request: Request<v1::ShowRoundRequest>) -> Answer<v1::Round> {
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
         let here = |group: Group, request: v1::ShowRoundRequest| async move {
             let (info, _) = find(&group, &request.name).await?;
@@ -87,8 +73,7 @@ impl Rounds for RoundService {
             let pages = info.counters.units.saturating_sub(rounds.units_before);
             Ok(v1::Round { number: rounds.round, pages, past_results: rounds.past_results, over_host_budget })
         };
-        let there = |channel, request| async move { RoundsClient::new(channel).show_round(request).await };
-        self.0.serve(group, request, here, there).await
+        self.0.rpc.serve(group, request, here, there!(RoundsClient.show_round)).await
     }
 }
 

@@ -34,7 +34,7 @@ use crate::{
     api::{failed, judge, unexpected},
     jobs::{
         JobId, Spec,
-        shards::{reopen, settle},
+        frontiers::{reopen, settle},
     },
 };
 
@@ -50,7 +50,7 @@ pub(super) async fn add(
     request: v1::AddSeedsRequest,
     as_written: bool,
 ) -> Result<v1::AddSeedsReply, Status> {
-    let node = &*service.api.node;
+    let node = &*service.0.node;
     let v1::AddSeedsRequest { name, seeds, definition } = request;
     if seeds.len() > MAX_SEEDS {
         return Err(Status::invalid_argument(format!("send at most {MAX_SEEDS} seeds per call")));
@@ -78,7 +78,7 @@ pub(super) async fn add(
     let ((messages, rejected), new_sites) =
         tokio::task::spawn_blocking(prepare).await.map_err(|error| Status::internal(error.to_string()))?;
     let frontier = Frontier::Cluster(Shared {
-        node: service.api.node.clone(),
+        node: service.0.node.clone(),
         group: group.number(),
         name: info.name.clone(),
         closing: Default::default(),

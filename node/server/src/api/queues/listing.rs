@@ -4,8 +4,8 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{group::Group, machine::read::QueueInfo};
 use tonic::{Request, Status, metadata::MetadataMap};
 
-use super::{client, rules::describe};
-use crate::api::{Api, page, read};
+use super::{QueuesClient, rules::describe};
+use crate::api::{Api, page, read, there};
 
 /// Lists whole groups for as long as they fit into `max_bytes`.
 pub(super) async fn list(
@@ -18,8 +18,8 @@ pub(super) async fn list(
     for group in groups {
         let mut request = Request::new(v1::ListQueuesRequest { group });
         *request.metadata_mut() = metadata.clone();
-        let forward = |channel, request| async move { client(channel).list_queues(request).await };
-        let found = api.serve(group, request, list_group, forward).await?.into_inner().queues;
+        let forward = there!(QueuesClient.list_queues);
+        let found = api.rpc.serve(group, request, list_group, forward).await?.into_inner().queues;
         bytes += found.iter().map(page::size).sum::<usize>();
         if bytes > max_bytes && !queues.is_empty() {
             return Ok(v1::ListQueuesPageReply { queues, next: group.into() });

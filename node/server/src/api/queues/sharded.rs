@@ -5,7 +5,7 @@ use dolomedes_raft::command::shards::{HeadReport, LedgerEntry, shard_name};
 use tonic::{Request, Status};
 
 use super::{QueueService, or, rows::MAX_ROWS};
-use crate::{api::page, jobs::shards::settle};
+use crate::{api::page, jobs::frontiers::settle};
 
 /// The shard's place is above this bit of an id's ordinal. A log entry has fewer messages than that.
 const SHARD_BIT: u32 = 24;

@@ -4,6 +4,7 @@ use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
 
 use dolomedes_netproto::wire::v1::{self, consume_reply::Reply, consume_request::Request as Ask};
 use dolomedes_raft::group::Group;
+use dolomedes_rpc::call;
 use futures_util::{
     Stream, StreamExt as _,
     stream::{self, once},
@@ -13,11 +14,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    Api, client,
+    Api, QueuesClient,
     leases::{MAX_WAIT, claim, complete, renew},
     put::put as put_batch,
 };
-use crate::api::pass_stream_on;
+use crate::api::{Answer, pass_stream_on};
 
 /// Concurrent requests per put stream.
 const PUTS: usize = 4;
@@ -46,7 +47,7 @@ async fn first<T>(request: Request<Streaming<T>>) -> Result<Request<Requests<T>>
 pub(super) async fn put(
     api: &Api,
     request: Request<Streaming<v1::PutRequest>>,
-) -> Result<Response<Replies<v1::PutReply>>, Status> {
+) -> Answer<Replies<v1::PutReply>> {
     let request = first(request).await?;
     let queue: Arc<str> = request.get_ref().0.queue.as_str().into();
     let wakes = api.wakes.clone();
@@ -75,18 +76,18 @@ pub(super) async fn put(
     };
     let there = |channel, request| async move {
         let (request, fault) = forwarded_requests(request);
-        let replies = client(channel).put_stream(request).await?.into_inner();
+        let replies = call!(channel, QueuesClient.put_stream(request)).await?.into_inner();
         Ok(Response::new(forwarded_replies(replies, fault)))
     };
     let group = api.node.group_of(&request.get_ref().0.queue);
-    api.serve(group, request, here, there).await
+    api.rpc.serve(group, request, here, there).await
 }
 
 /// Claims while there is credit, and serves the consumer's requests.
 pub(super) async fn consume(
     api: &Api,
     request: Request<Streaming<v1::ConsumeRequest>>,
-) -> Result<Response<Replies<v1::ConsumeReply>>, Status> {
+) -> Answer<Replies<v1::ConsumeReply>> {
     let request = first(request).await?;
     let Some(Ask::Subscribe(subscription)) = request.get_ref().0.request.clone() else {
         return Err(Status::invalid_argument("the first request of a consumer must be `subscribe`"));
@@ -108,10 +109,10 @@ pub(super) async fn consume(
     };
     let there = |channel, request| async move {
         let (request, fault) = forwarded_requests(request);
-        let replies = client(channel).consume(request).await?.into_inner();
+        let replies = call!(channel, QueuesClient.consume(request)).await?.into_inner();
         Ok(Response::new(forwarded_replies(replies, fault)))
     };
-    api.serve(group, request, here, there).await
+    api.rpc.serve(group, request, here, there).await
 }
 
 /// One consumer's stream.

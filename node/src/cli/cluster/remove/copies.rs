@@ -7,7 +7,7 @@ use dolomedes_netproto::wire::{
     Client,
     v1::{self, copies_client::CopiesClient},
 };
-use dolomedes_server::jobs::copies::{
+use dolomedes_server::results::copies::{
     MAX_REPLY_BYTES,
     plan::{View, head},
 };

@@ -8,9 +8,13 @@ use dolomedes_netproto::wire::{
     v1::{self, problems_client::ProblemsClient, records_client::RecordsClient},
 };
 use dolomedes_raft::cluster::worker::is_worker;
-use dolomedes_server::jobs::{
-    copies::{list, plan::View},
-    handover, job_of,
+use dolomedes_rpc::call;
+use dolomedes_server::{
+    jobs::job_of,
+    results::{
+        copies::{list, plan::View},
+        handover,
+    },
 };
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
@@ -295,9 +299,7 @@ async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
         if receivers.is_empty() {
             return Ok(Fate::Lost("every other node is a worker, draining or down"));
         }
-        let probe = |connection| async move {
-            ProblemsClient::new(connection).node_problems(v1::NodeProblemsRequest { node }).await
-        };
+        let probe = |to| call!(to, ProblemsClient.node_problems(v1::NodeProblemsRequest { node }));
         if let Ok(Ok(_)) = tokio::time::timeout(PROBE_TIMEOUT, client.with_members(probe)).await {
             return Ok(Fate::HandOver(receivers));
         }
@@ -310,9 +312,7 @@ async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
 }
 
 async fn held(client: &Client, node: u64) -> Result<Option<Vec<v1::JobPart>>, ClientError> {
-    let call = |connection| async move {
-        RecordsClient::new(connection).list_held(v1::ListHeldRequest { node }).await
-    };
+    let call = |to| call!(to, RecordsClient.list_held(v1::ListHeldRequest { node }));
     match client.with_members(call).await {
         Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
         reply => Ok(Some(reply?.into_inner().parts)),
@@ -323,7 +323,7 @@ async fn held(client: &Client, node: u64) -> Result<Option<Vec<v1::JobPart>>, Cl
 async fn send(client: &Client, part: &v1::JobPart, to: u64) -> anyhow::Result<()> {
     let request =
         &v1::HandOverRequest { job: part.job.clone(), origin: part.origin, holder: part.holder, to };
-    let call = |connection| async move { RecordsClient::new(connection).hand_over(request.clone()).await };
+    let call = |to| call!(to, RecordsClient.hand_over(request.clone()));
     let (mut stream, mut said) = (client.with_members(call).await?.into_inner(), Instant::now());
     loop {
         let next = tokio::time::timeout(SILENCE_TIMEOUT, stream.message())

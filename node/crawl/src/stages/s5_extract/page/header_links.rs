@@ -63,9 +63,9 @@ impl LinkCollector<'_> {
             || referrer.as_ref().is_some_and(is_unnumbered)
             || self.rules.known.contains(self.rules.fingerprint(bare.as_str()));
         if is_known {
-            self.note(|| {
-                format!("the header's link with `{number}` is taken for the page without that parameter")
-            });
+            self.diagnostics.note(format!(
+                "the header's link with `{number}` is taken for the page without that parameter"
+            ));
         }
         is_known
     }

@@ -32,7 +32,7 @@ impl LinkCollector<'_> {
             Ok(next) => next,
             Err(error) => {
                 self.end_refresh(ErrorCode::RedirectInvalid);
-                return self.note(|| error.to_string());
+                return self.diagnostics.note(error.to_string());
             }
         };
         let shown = hop.shown(&url);
@@ -46,11 +46,11 @@ impl LinkCollector<'_> {
             }
             Hop::Skipped(reason) => self.take(url.as_str(), LinkVerdict::Skipped(reason)),
             Hop::Loop => {
-                self.note(|| "the refresh is not followed: redirect loop".into());
+                self.diagnostics.note("the refresh is not followed: redirect loop");
                 self.end_refresh(ErrorCode::RedirectLoop);
             }
             Hop::TooMany => {
-                self.note(|| "the refresh is not followed: too many redirects".into());
+                self.diagnostics.note("the refresh is not followed: too many redirects");
                 self.end_refresh(ErrorCode::TooManyRedirects);
             }
         }
@@ -60,7 +60,7 @@ impl LinkCollector<'_> {
     /// A refresh that cannot be followed loses a page only if it is all that this one has.
     fn end_refresh(&mut self, code: ErrorCode) {
         if self.follow.is_stub {
-            self.shortfalls.add_error(code);
+            self.diagnostics.add_error(code);
         }
     }
 }

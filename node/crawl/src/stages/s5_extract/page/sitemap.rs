@@ -41,9 +41,9 @@ impl LinkCollector<'_> {
         let is_feed = matches!(report.format, SitemapFormat::Rss | SitemapFormat::Atom);
         let noun = if is_feed { "feed" } else { "sitemap" };
         if report.entries == 0 && (report.errors > 0 || report.format == SitemapFormat::Unknown) {
-            self.shortfalls
-                .add(Kind::Sitemap, "it is no sitemap or feed, or none of its entries can be read");
-            self.warn(
+            self.diagnostics
+                .summarize(Kind::Sitemap, "it is no sitemap or feed, or none of its entries can be read");
+            self.diagnostics.warn(
                 "sitemaps",
                 format!("the {noun} {url} cannot be read, so the pages that only it lists are missing"),
             );
@@ -52,20 +52,22 @@ impl LinkCollector<'_> {
         let nested = report.format == SitemapFormat::Index;
         self.record.links.found = report.entries;
         if report.errors > 0 {
-            self.lose(Kind::Sitemap, &format!("{} entries of the {noun} cannot be read", report.errors));
+            let cause = format!("{} entries of the {noun} cannot be read, or it is cut off", report.errors);
+            self.diagnostics.lose(Kind::Sitemap, cause);
         }
         if report.cap.is_some() {
-            self.lose(Kind::Sitemap, &format!("the {noun} exceeds a parsing limit; the rest was ignored"));
+            self.diagnostics
+                .lose(Kind::Sitemap, format!("the {noun} exceeds a parsing limit; the rest was ignored"));
         }
         if report.broken {
-            self.lose(
+            self.diagnostics.lose(
                 Kind::Sitemap,
                 "the sitemap's gzip stream is corrupt; only the entries before the error were read",
             );
         }
         let kind = match nested {
             true if nesting >= sitemap::MAX_DEPTH => {
-                return self.lose(Kind::Sitemap, "sitemap indexes are nested too deeply");
+                return self.diagnostics.lose(Kind::Sitemap, "sitemap indexes are nested too deeply");
             }
             true => TaskKind::Sitemap { nesting: nesting + 1 },
             false => TaskKind::Page,
@@ -128,9 +130,9 @@ impl LinkCollector<'_> {
     /// A note on a feed. It is also a warning if a seed has nothing else, and no rule reads it.
     fn tell(&mut self, has_nothing_else: bool, text: String) {
         if has_nothing_else && self.task.is_seed() && self.follow.data_hash.is_none() {
-            self.warn("feeds", text);
+            self.diagnostics.warn("feeds", text);
         } else {
-            self.note(|| text);
+            self.diagnostics.note(text);
         }
     }
 }

@@ -1,0 +1,125 @@
+//! Copies of [parts](dolomedes_sink::part) on other nodes.
+//!
+//! Group 0 stores a record of each part: the nodes that are to have it and, once its writer is gone, where it ends. The leader of
+//! that group takes a `survey` of the nodes' disks, changes the records as [`plan`] says, and has each node's `store` pull what it
+//! lacks. Neither results nor the progress of a copy pass through Raft.
+
+mod controller;
+pub mod plan;
+mod read;
+pub(crate) mod records;
+mod scrub;
+mod service;
+mod store;
+mod survey;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use dolomedes_netproto::wire::v1;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
+
+pub use self::read::{MAX_REPLY_BYTES, list};
+pub(crate) use self::{
+    read::reader,
+    store::{DIR, copy_dir, save_record, saved_record},
+};
+use super::Store;
+use crate::jobs::{Catalog, JobId, Part};
+
+/// The cluster version that introduced copies.
+pub const SINCE: u32 = dolomedes_raft::command::requeue::SINCE;
+/// Parts that a node copies at once.
+const MAX_PULLS: usize = 4;
+/// What a node reads for its copies and repairs together.
+const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
+
+/// A node's handle to the copies of the cluster.
+#[derive(Clone)]
+pub(crate) struct Copies {
+    jobs: Arc<Catalog>,
+    store: Arc<Store>,
+}
+
+impl Copies {
+    pub(crate) fn new(store: Arc<Store>) -> Self {
+        Self { jobs: store.jobs.clone(), store }
+    }
+}
+
+/// What a node remembers about copies. All of it can be rebuilt.
+pub(crate) struct State {
+    /// Held while records change.
+    pub turn: tokio::sync::Mutex<()>,
+    wake_controller: Notify,
+    wake_verifier: Notify,
+    pulls: Semaphore,
+    memory: Mutex<Memory>,
+}
+
+#[derive(Default)]
+struct Memory {
+    local: BTreeMap<Part, store::Local>,
+    /// When the bytes so far are paid for.
+    paced_until: Option<Instant>,
+    /// On the leader, like the rest: until when a job is checked in every round.
+    active: BTreeMap<JobId, Instant>,
+    /// Until when a node is being evacuated.
+    leaving: BTreeMap<u64, Instant>,
+    problems: Vec<v1::Problem>,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self {
+            turn: tokio::sync::Mutex::default(),
+            wake_controller: Notify::new(),
+            wake_verifier: Notify::new(),
+            pulls: Semaphore::new(MAX_PULLS),
+            memory: Mutex::default(),
+        }
+    }
+}
+
+impl State {
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Empty unless this node leads group 0.
+    pub(crate) fn problems(&self) -> Vec<v1::Problem> {
+        self.memory().problems.clone()
+    }
+
+    /// Waits as long as the rate limit asks for `bytes`.
+    async fn pace(&self, bytes: u64) {
+        let now = Instant::now();
+        let until = {
+            let next = &mut self.memory().paced_until;
+            *next.insert(
+                next.unwrap_or(now).max(now) + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND),
+            )
+        };
+        tokio::time::sleep_until(until).await;
+    }
+}
+
+impl Store {
+    /// `None` until every node supports copies.
+    pub(crate) fn copies(self: &Arc<Self>) -> Option<Copies> {
+        (self.node.cluster_version() >= SINCE).then(|| Copies::new(self.clone()))
+    }
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(store: Arc<Store>) {
+    let copies = Copies::new(store);
+    let work = async { tokio::join!(copies.control(), copies.verify_suspects(), copies.scrub()) };
+    copies.jobs.stopping.run_until_cancelled(Box::pin(work)).await;
+}

@@ -1,0 +1,133 @@
+//! Reads a part from the nodes that have it, for a member or for a client.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use dolomedes_netproto::wire::{
+    Client, ClientError, Connection,
+    v1::{self, copies_client::CopiesClient, copies_server::Copies as _},
+};
+use dolomedes_sink::part::{Reader, Source};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Request, Status};
+
+use super::{Copies, plan::View};
+
+/// Leaves room for a batch of blocks that ends with the longest line.
+pub const MAX_REPLY_BYTES: usize = crate::rpc::MAX_FORWARDED_BYTES;
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a reader waits for the last records of a job that has stopped.
+const WRITING_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+fn client(to: Connection) -> CopiesClient<Connection> {
+    CopiesClient::new(to).max_decoding_message_size(MAX_REPLY_BYTES)
+}
+
+/// A way to call ReadPart.
+#[tonic::async_trait]
+pub(crate) trait Caller: Clone + Send + Sync + 'static {
+    async fn call(&self, request: v1::ReadPartRequest) -> Result<v1::ReadPartReply, String>;
+}
+
+#[tonic::async_trait]
+impl Caller for Copies {
+    async fn call(&self, request: v1::ReadPartRequest) -> Result<v1::ReadPartReply, String> {
+        let reply = self.read_part(Request::new(request)).await;
+        reply.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+    }
+}
+
+#[tonic::async_trait]
+impl Caller for Client {
+    async fn call(&self, request: v1::ReadPartRequest) -> Result<v1::ReadPartReply, String> {
+        let call = |to| async { client(to).read_part(request.clone()).await };
+        Ok(self.with_members(call).await.map_err(|error| error.to_string())?.into_inner())
+    }
+}
+
+/// Calls ListCopies. `None` if some node is too old for it.
+pub async fn list(
+    client: &Client,
+    request: &v1::ListCopiesRequest,
+) -> Result<Option<Vec<View>>, ClientError> {
+    let call = |to| async { self::client(to).list_copies(request.clone()).await };
+    match client.with_members(call).await {
+        Err(ClientError::Refused(status))
+            if matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition) =>
+        {
+            Ok(None)
+        }
+        reply => Ok(Some(reply?.into_inner().parts.into_iter().map(View::from).collect())),
+    }
+}
+
+/// The copy on one node.
+struct OnNode<C> {
+    caller: C,
+    request: v1::ReadPartRequest,
+}
+
+#[tonic::async_trait]
+impl<C: Caller> Source for OnNode<C> {
+    fn name(&self) -> String {
+        format!("node {}", self.request.node)
+    }
+
+    async fn read(&self, ranges: Vec<v1::FileRange>) -> Result<Vec<Bytes>, String> {
+        let call = self.caller.call(v1::ReadPartRequest { ranges, ..self.request.clone() });
+        Ok(timeout(READ_TIMEOUT, call).await.map_err(|_| "it does not answer")??.data)
+    }
+
+    async fn report_damage(&self) {
+        // Otherwise its scrub finds it.
+        let _ = timeout(
+            READ_TIMEOUT,
+            self.caller.call(v1::ReadPartRequest { verify: true, ..self.request.clone() }),
+        )
+        .await;
+    }
+}
+
+fn source(caller: &impl Caller, id: &v1::PartId, node: u64) -> Arc<dyn Source> {
+    let request = v1::ReadPartRequest { node, id: Some(id.clone()), ..Default::default() };
+    Arc::new(OnNode { caller: caller.clone(), request })
+}
+
+/// Reads as much of a part as the nodes that answer have.
+pub(crate) fn reader(caller: &impl Caller, view: &View) -> Reader {
+    let sources = view.ranked().iter().map(|copy| source(caller, &view.id(), copy.node)).collect();
+    let mut reader = Reader::new(sources, view.best());
+    if let Some(end) = view.record.end {
+        reader.limit = end.sequence;
+        reader.head.records = reader.head.records.min(end.records);
+    }
+    reader
+}
+
+impl Copies {
+    pub(super) fn sources(
+        &self,
+        id: &v1::PartId,
+        nodes: impl IntoIterator<Item = u64>,
+    ) -> Vec<Arc<dyn Source>> {
+        nodes.into_iter().map(|node| source(self, id, node)).collect()
+    }
+
+    /// The parts of a job. Unless it is running, waits for their last records.
+    pub(crate) async fn parts(&self, job: &str, is_running: bool) -> Result<Vec<View>, Status> {
+        let deadline = Instant::now() + WRITING_TIMEOUT;
+        loop {
+            let request = Request::new(v1::ListCopiesRequest { job: job.to_owned(), ..Default::default() });
+            let parts: Vec<View> =
+                self.list_copies(request).await?.into_inner().parts.into_iter().map(View::from).collect();
+            let may_close = |part: &View| {
+                part.gap(is_running).is_some() && (part.is_copying || part.original().is_some())
+            };
+            if !parts.iter().any(may_close) || Instant::now() > deadline {
+                return Ok(parts);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

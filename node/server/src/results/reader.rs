@@ -1,0 +1,141 @@
+//! Finds the parts of a job, and reads them as lines after a cursor or as the files of an export.
+
+use std::sync::Arc;
+
+use dolomedes_netproto::wire::v1;
+use dolomedes_raft::command::QueueState;
+use tonic::Status;
+
+use super::{
+    Store,
+    copies::{plan::holder, reader},
+    cursor::{Cursor, ForeignCursor, part_key, read_lines},
+    export::{self, Chunks, Input},
+};
+use crate::{
+    jobs::{FrontierName, Frontiers},
+    rpc::{failed, no_job},
+};
+
+/// What is read for one node at a time, before the line that exceeds it.
+const NODE_BYTES: u64 = 1 << 20;
+
+/// The parts of a job at one moment.
+pub(crate) struct Located {
+    queue: u64,
+    is_final: bool,
+    parts: Vec<Readable>,
+}
+
+pub(super) struct Readable {
+    /// 0 if any node may answer for the part.
+    pub holder: u64,
+    /// See [`part_key`].
+    pub key: u64,
+    pub input: Input,
+    /// Why the part cannot be read whole.
+    pub gap: Option<String>,
+    /// Whether a cursor may come from a fuller copy.
+    pub may_be_short: bool,
+}
+
+impl Store {
+    /// The node that answers for the parts of `node`. With copies, any member can.
+    pub(crate) fn server_for(self: &Arc<Self>, node: u64) -> u64 {
+        if self.copies().is_some() { self.node.number() } else { node }
+    }
+
+    /// Prepares to read the lines of a job.
+    pub(crate) async fn locate(self: &Arc<Self>, job: &str) -> Result<Located, Status> {
+        let frontiers = self.jobs.frontiers(job).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
+        let is_final = !matches!(frontiers.info.state, QueueState::Running | QueueState::Paused);
+        let parts = self.readable(job, &frontiers, is_final).await?;
+        Ok(Located { queue: frontiers.info.id, is_final, parts })
+    }
+
+    /// The output files of the parts that `node` holds.
+    pub(crate) async fn export(self: &Arc<Self>, job: &str, node: u64) -> Result<Chunks, Status> {
+        let found = self.jobs.frontiers(job).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let frontiers = found.ok_or_else(|| no_job(job))?;
+        if node != self.node.number() && self.rpc.address_of(node).await.is_none() {
+            return Err(Status::not_found(format!("there is no node {node}")));
+        }
+
+        let mut parts = self.readable(job, &frontiers, frontiers.info.state != QueueState::Running).await?;
+        parts.retain(|part| [node, 0].contains(&part.holder));
+        let gap = parts.iter().find_map(|part| part.gap.clone());
+        Ok(export::stream(parts.into_iter().map(|part| part.input).collect(), gap))
+    }
+
+    /// All parts of a job, or without copies those on this node. If the job has stopped, waits for their last records.
+    async fn readable(
+        self: &Arc<Self>,
+        job: &str,
+        frontiers: &Frontiers,
+        has_stopped: bool,
+    ) -> Result<Vec<Readable>, Status> {
+        let Some(copies) = self.copies() else {
+            let held = super::without_copies::readable(self, frontiers, has_stopped).await;
+            return held.map_err(|error| Status::unavailable(format!("{error:#}")));
+        };
+
+        let mut parts = Vec::new();
+        for view in copies.parts(job, !has_stopped).await? {
+            let id = view.id();
+            parts.push(Readable {
+                holder: holder(&view.record),
+                key: part_key(id.origin, FrontierName::new(&id.job).shard()),
+                input: Input::Checked(reader(&copies, &view)),
+                gap: view.gap(!has_stopped),
+                may_be_short: view.original().is_none(),
+            });
+        }
+        Ok(parts)
+    }
+}
+
+impl Located {
+    /// The next lines of the parts that `node` holds. A gap is an error once there are no lines before it.
+    pub(crate) async fn read(
+        &self,
+        read: &v1::ReadResultsRequest,
+        node: u64,
+        is_gone: bool,
+    ) -> Result<v1::ReadNodeResultsReply, Status> {
+        let cursor: Cursor = read.cursor.parse()?;
+        if cursor.queue.is_some_and(|queue| queue != self.queue) {
+            return Err(ForeignCursor.into());
+        }
+        let file = match read.kind() {
+            _ if is_gone => dolomedes_items::GONE_FILE,
+            v1::ResultKind::Pages => "pages.jsonl",
+            v1::ResultKind::Items => dolomedes_items::FILE,
+        };
+
+        let mut left = NODE_BYTES;
+        let mut parts = Vec::new();
+        let mut gap = None;
+        for part in self.parts.iter().filter(|part| [node, 0].contains(&part.holder)) {
+            // The lines of a part follow once its node has listed its checksums.
+            let Input::Checked(reader) = &part.input else { continue };
+            let offset = cursor.offsets.get(&part.key).copied().unwrap_or(0);
+            let (data, has_more) =
+                match read_lines(&mut reader.clone(), file, offset, left, part.may_be_short).await {
+                    Ok(lines) => lines,
+                    Err(error) if error.is::<ForeignCursor>() => return Err(ForeignCursor.into()),
+                    Err(error) => return Err(Status::data_loss(format!("{error:#}"))),
+                };
+            left = left.saturating_sub(data.len() as u64);
+            gap = gap.or(part.gap.as_ref());
+            let (has_more, records) = (has_more || gap.is_some(), reader.head.records);
+            parts.push(v1::PartLines { origin: part.key, data: data.into(), has_more, records });
+        }
+
+        if left == NODE_BYTES
+            && let Some(gap) = gap
+        {
+            return Err(Status::unavailable(gap));
+        }
+        Ok(v1::ReadNodeResultsReply { queue: self.queue, parts, is_final: self.is_final && gap.is_none() })
+    }
+}

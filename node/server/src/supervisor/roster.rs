@@ -1,0 +1,122 @@
+//! Feeds the listings to [admission](super::admission), and says why a job is not open on this node.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use dolomedes_rpc::describe::{SLEEPING, WAITING};
+use futures_util::{StreamExt as _, stream};
+use tokio::time::Instant;
+
+use super::{
+    MAX_RUNNING, Supervisor, admission,
+    admission::{Job, Phase},
+};
+use crate::jobs::{FrontierName, JobId, Listing, Part};
+
+/// Priorities that one poll of a group reads at once.
+const CONCURRENT_READS: usize = 16;
+
+/// The running jobs, by name.
+#[derive(Default)]
+pub(super) struct Roster(Mutex<BTreeMap<String, Job>>);
+
+impl Supervisor {
+    /// Lock it after the table and the shards.
+    fn roster(&self) -> MutexGuard<'_, BTreeMap<String, Job>> {
+        self.roster.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes in a listing of `group`.
+    pub(super) async fn admit(&self, group: u32, listing: &Listing) {
+        if self.note_due_times(group, listing) > MAX_RUNNING {
+            self.read_priorities(listing).await;
+        }
+        admission::admit(self.roster().values_mut(), MAX_RUNNING, Instant::now());
+    }
+
+    /// Returns the number of jobs that are awake.
+    fn note_due_times(&self, group: u32, listing: &Listing) -> usize {
+        let now = Instant::now();
+        let table = self.table();
+        let mut roster = self.roster();
+        for job in roster.values_mut() {
+            job.due.remove(&group);
+            job.is_delivering = false;
+            job.is_backing_off = false;
+        }
+        for listed in listing.iter().filter(|it| it.is_running()) {
+            let job = roster.entry(listed.name.job().to_owned()).or_insert_with(|| Job::new(now));
+            job.note_due(group, listed.due_at);
+        }
+        roster.retain(|_, job| !job.due.is_empty());
+        for entry in table.values().filter(|entry| !entry.is_done()) {
+            let Some(job) = roster.get_mut(entry.name.job()) else { continue };
+            job.is_delivering |= entry.watch.sinks().iter().any(|sink| sink.lag > 0);
+            job.is_backing_off |= entry.not_before > Some(now);
+        }
+        for job in roster.values_mut() {
+            job.wake_or_sleep(now);
+        }
+        roster.values().filter(|job| job.phase != Phase::Asleep).count()
+    }
+
+    async fn read_priorities(&self, listing: &Listing) {
+        let mut reads = Vec::new();
+        for job in listing.jobs() {
+            if self.phase(&job.name).is_some_and(|phase| phase != Phase::Asleep) {
+                reads.push(self.read_priority(&job.name, job.id));
+            }
+        }
+        stream::iter(reads).buffer_unordered(CONCURRENT_READS).collect::<()>().await;
+    }
+
+    async fn read_priority(&self, name: &str, id: JobId) {
+        if let Ok(Some(settings)) = self.jobs.settings(name, id).await
+            && let Some(job) = self.roster().get_mut(name)
+        {
+            job.priority = settings.priority;
+        }
+    }
+
+    /// Whether a listing that was handled before needs nothing now: its jobs sleep or have ended, and their parts are closed.
+    pub(super) fn is_at_rest(&self, group: u32, listing: &Listing) -> bool {
+        let now = Instant::now();
+        let table = self.table();
+        let roster = self.roster();
+        let origin = self.node.number();
+        if listing.frontiers().any(|it| !table.contains_key(&Part { job: it.id, origin })) {
+            return false;
+        }
+        for listed in listing.iter().filter(|it| it.is_running()) {
+            if !roster.get(listed.name.job()).is_some_and(|job| job.stays_asleep(now)) {
+                return false;
+            }
+        }
+        table.range(Part::all_in(group)).all(|(_, entry)| entry.is_done())
+    }
+
+    /// The phase of the job that has this frontier. `None` if it is not running.
+    pub(crate) fn phase(&self, name: &FrontierName) -> Option<Phase> {
+        Some(self.roster().get(name.job())?.phase)
+    }
+
+    /// [`SLEEPING`] or [`WAITING`], and the reason.
+    pub(crate) fn why_closed(&self, name: &str) -> Option<(&'static str, String)> {
+        let is_full = super::open_jobs(&self.table(), name) >= MAX_RUNNING;
+        let roster = self.roster();
+        let job = roster.get(name)?;
+        if job.phase == Phase::Asleep {
+            let Some(due_at) = job.due_at() else { return Some((SLEEPING, "nothing is due".to_owned())) };
+            let wait = humantime::format_duration(Duration::from_secs((due_at - Instant::now()).as_secs()));
+            return Some((SLEEPING, format!("nothing is due for {wait}")));
+        }
+        let reason = format!(
+            "the node runs {MAX_RUNNING} jobs at once, and they take turns; a `priority` above {} goes sooner",
+            job.priority
+        );
+        (job.phase == Phase::Waiting || is_full).then_some((WAITING, reason))
+    }
+}

@@ -1,0 +1,136 @@
+//! Drafts rules, and reads and publishes those of a job.
+
+use axum::Json;
+use bytes::Bytes;
+use dolomedes_crawl::crawl::Scrape;
+use dolomedes_items::RuleVersion;
+use dolomedes_netproto::wire::v1::{self, checkpoints_client::CheckpointsClient};
+use dolomedes_server::jobs::rules::{Checkpoints, Versions};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::{
+    Call, ask,
+    document::warning,
+    error::{Body, Error, Name},
+    options::Options,
+    scrape::{compute, deadline, successful},
+};
+
+const MAX_EXAMPLES: usize = 50;
+
+#[tonic::async_trait]
+impl Checkpoints for Call {
+    async fn get(&self, name: &str) -> anyhow::Result<v1::GetCheckpointReply> {
+        let request = v1::GetCheckpointRequest { name: name.to_owned() };
+        Ok(ask!(self, CheckpointsClient.get_checkpoint(request)).await?)
+    }
+
+    async fn history(&self, name: &str, after: u64) -> anyhow::Result<Vec<v1::CheckpointVersion>> {
+        let request = v1::CheckpointHistoryRequest { name: name.to_owned(), after, limit: 0 };
+        Ok(ask!(self, CheckpointsClient.checkpoint_history(request)).await?.versions)
+    }
+
+    async fn set(&self, name: &str, value: Bytes, expect: u64, keep: u32) -> anyhow::Result<bool> {
+        let request = v1::SetCheckpointRequest {
+            name: name.to_owned(),
+            value: Some(value.clone()),
+            expect: Some(expect),
+            keep,
+            ..Default::default()
+        };
+        let reply = ask!(self, CheckpointsClient.set_checkpoint(request)).await?;
+        // A call that was repeated may have met its own write.
+        Ok(reply.written || self.get(name).await?.value == value)
+    }
+}
+
+impl Call {
+    /// Also returns [`Versions::parsed`].
+    pub(super) async fn rules(&self, job: v1::Job) -> Result<(Versions, Vec<RuleVersion>), Error> {
+        let versions = Versions::load(self, job).await?;
+        compute(move || {
+            let parsed = versions.parsed();
+            (versions, parsed)
+        })
+        .await
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Drafted {
+    pub text: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+pub(super) async fn draft(call: Call, Body(body): Body) -> Result<Json<Drafted>, Error> {
+    call.require_write().await?;
+    let mut body = Options(body);
+    let url = body.url()?;
+    let mode = body.take("render")?;
+    let mut examples = Vec::new();
+    for (name, value) in body.take::<serde_json::Map<_, _>>("examples")?.unwrap_or_default() {
+        examples.push((name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+    }
+    body.finish()?;
+    if examples.len() > MAX_EXAMPLES
+        || examples.iter().any(|(name, value)| name.trim().is_empty() || value.trim().is_empty())
+    {
+        return Err(Error::bad(format!(
+            "`examples` holds up to {MAX_EXAMPLES} fields, each with its value on the page"
+        )));
+    }
+    let page = successful(call.fetch(Scrape { mode, ..Scrape::new(url, deadline(None)?) }).await?)?;
+    let warning = warning(page.diagnostics.texts());
+    let text = compute(move || match examples[..] {
+        [] => dolomedes_rules::draft(&page.input.page()),
+        _ => dolomedes_rules::draft_from_examples(&page.input.page(), &examples),
+    });
+    let text = text.await?.map_err(Error::conflict)?;
+    Ok(Json(Drafted { text, warning }))
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Rules {
+    version: String,
+    text: String,
+    names: Vec<String>,
+}
+
+pub(super) async fn show(call: Call, Name(name): Name) -> Result<Json<Rules>, Error> {
+    let (_, parsed) = call.rules(call.job(&name).await?).await?;
+    let current =
+        parsed.first().ok_or_else(|| Error::conflict("this release cannot read the job's rules"))?;
+    let names = current.rules.names().map(str::to_owned).collect();
+    Ok(Json(Rules { version: current.id.clone(), text: current.text.clone(), names }))
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Published {
+    version: String,
+    changed: bool,
+}
+
+pub(super) async fn publish(
+    call: Call,
+    Name(name): Name,
+    Body(body): Body,
+) -> Result<Json<Published>, Error> {
+    call.require_write().await?;
+    let mut body = Options(body);
+    let text: String = body.take("text")?.ok_or_else(|| Error::bad("`text` is missing"))?;
+    let replaces: Option<String> = body.take("replaces")?;
+    body.finish()?;
+    let new = compute(move || RuleVersion::parse(text)).await?.map_err(Error::bad)?;
+    let (versions, earlier) = call.rules(call.job(&name).await?).await?;
+    if let Some(current) =
+        earlier.first().filter(|it| it.id != new.id && replaces.as_ref().is_some_and(|id| *id != it.id))
+    {
+        let text =
+            format!("version {} was published meanwhile; load it and make your change again", current.id);
+        return Err(Error::conflict(text));
+    }
+    let changed = versions.publish(&call, &new, &earlier).await?;
+    Ok(Json(Published { version: new.id, changed }))
+}
