@@ -7,7 +7,6 @@ use std::{
 
 use dolomedes_crawl::crawl::{JobLog, Watch};
 use dolomedes_sink::sink::SinkStatus;
-use futures_util::StreamExt as _;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
