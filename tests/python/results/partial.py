@@ -23,13 +23,15 @@ def ask(node, *command, code=0):
 
 
 class FailingNode(grpc.GenericRpcHandler):
-    """Answers the main calls with empty messages, and fails the others."""
+    """Predates DescribeJob. Answers the main calls with empty messages, and fails the others."""
 
     def __init__(self, code):
         self.code = code
 
     def service(self, details):
         def answer(_request, context):
+            if details.method.endswith("/DescribeJob"):
+                context.abort(self.code if self.code in OLD_NODE else OLD_NODE[0], "unknown call")
             if details.method.rsplit("/", 1)[1] not in ("Status", "ShowJob"):
                 context.abort(self.code, "out of order")
             return b""
@@ -52,24 +54,30 @@ def test_missing_details_are_a_warning_unless_the_node_is_old(code, command, sub
 
 
 class IdleNode(grpc.GenericRpcHandler):
-    """Has a running job and does not work on it. It fails when it is asked again, for the reason."""
+    """Has a running job and does not work on it. It knows only the calls in `answers`."""
 
-    def __init__(self):
-        # The state of a Job and the nodes of a StatusReply are field 2, and the ID of a Node is field 1.
-        self.answers = {"ShowJob": [b"\x10\x01"], "Status": [b"\x12\x02\x08\x07"], "JobOnNode": [b""]}
+    def __init__(self, answers):
+        self.answers = answers
 
     def service(self, details):
         def answer(_request, context):
-            left = self.answers.get(details.method.rsplit("/", 1)[1])
-            if not left:
-                context.abort(grpc.StatusCode.FAILED_PRECONDITION, "out of order")
-            return left.pop()
+            context.send_initial_metadata([("dolomedes-waiting", "full")])
+            return self.answers[method] if method == "Status" else self.answers.pop(method)
 
-        return grpc.unary_unary_rpc_method_handler(answer)
+        method = details.method.rsplit("/", 1)[1]
+        return grpc.unary_unary_rpc_method_handler(answer) if method in self.answers else None
 
 
-def test_a_missing_reason_for_an_idle_node_is_a_warning():
-    assert "warning: cannot check why node 7 is idle: " in ask(IdleNode(), "job", "show", "shop").stderr
+@pytest.mark.parametrize(
+    "answers",
+    [
+        # The state of a Job and the nodes of a StatusReply or a JobView are field 2, and the ID of a node is field 1.
+        {"ShowJob": b"\x10\x01", "Status": b"\x12\x02\x08\x07", "JobOnNode": b""},
+        {"DescribeJob": b"\x0a\x02\x10\x01\x12\x13\x08\x07\x12\x00\x22\x07waiting\x2a\x04full"},
+    ],
+)
+def test_the_reason_for_an_idle_node_needs_no_further_call(answers):
+    assert "node 7: waiting: full" in ask(IdleNode(answers), "job", "show", "shop").stdout
 
 
 class NodeBeforeAnOutage(grpc.GenericRpcHandler):
