@@ -56,6 +56,8 @@ enum Kind {
     Shards,
     /// Recrawls with and without shards, which sleep between their rounds and miss wake-ups.
     Jobs,
+    /// A cluster whose nodes are up to 300 ms apart, on links with jitter and a rate limit. One may only dial out.
+    WideArea,
     /// The copies of a job's results, while nodes freeze, fill up and lose their disks.
     Results,
 }
@@ -67,6 +69,7 @@ impl Kind {
             Self::Cluster => "clusters",
             Self::Placement => "clusters with moving groups",
             Self::Shards => "clusters with shards",
+            Self::WideArea => "clusters over slow links",
             Self::Jobs => "clusters with sleeping jobs",
             Self::Results => "jobs with copies",
         }
@@ -77,7 +80,15 @@ impl Kind {
 pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io::Result<bool> {
     let kinds: &[Kind] = match &args.only {
         Some(kind) => std::slice::from_ref(kind),
-        None => &[Kind::Crawl, Kind::Cluster, Kind::Placement, Kind::Shards, Kind::Jobs, Kind::Results],
+        None => &[
+            Kind::Crawl,
+            Kind::Cluster,
+            Kind::Placement,
+            Kind::Shards,
+            Kind::Jobs,
+            Kind::WideArea,
+            Kind::Results,
+        ],
     };
     let faults = args.faults.as_ref().map_or_else(Faults::default, |some| Faults::only(some.iter().copied()));
     for &kind in kinds {
@@ -184,11 +195,12 @@ impl Run {
                     results::run(seed, results::Sabotage::None, faults);
                 Self { trace, violation, faults, covered: SimCoverage::Results(survived) }
             }
-            Kind::Cluster | Kind::Placement | Kind::Shards | Kind::Jobs => {
+            Kind::Cluster | Kind::Placement | Kind::Shards | Kind::Jobs | Kind::WideArea => {
                 let layout = match kind {
                     Kind::Placement => Layout::Spread,
                     Kind::Shards => Layout::Shards,
                     Kind::Jobs => Layout::Jobs,
+                    Kind::WideArea => Layout::WideArea,
                     _ => Layout::OneGroup,
                 };
                 let cluster::SimResult { story: trace, coverage, faults, violation } =

@@ -4,6 +4,8 @@
 
 pub mod backoff;
 mod compat;
+#[doc(hidden)]
+pub mod deadline;
 pub mod fetch;
 pub mod peer;
 pub mod wire;

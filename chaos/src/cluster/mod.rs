@@ -13,6 +13,7 @@ mod jobs;
 mod load;
 mod placement;
 mod shards;
+mod wide_area;
 mod world;
 
 use std::{collections::BTreeMap, fmt, io, sync::Arc, time::Duration};
@@ -42,12 +43,14 @@ pub enum Layout {
     Shards,
     /// The groups of `Spread`, with only recrawls that sleep between their rounds.
     Jobs,
+    /// One group, whose nodes are up to 300 ms apart.
+    WideArea,
 }
 
 impl Layout {
     fn groups(self) -> &'static [u32] {
         match self {
-            Self::OneGroup => &[CRAWL_GROUP],
+            Self::OneGroup | Self::WideArea => &[CRAWL_GROUP],
             Self::Spread | Self::Shards | Self::Jobs => &[0, CRAWL_GROUP, 2, 3],
         }
     }
@@ -55,7 +58,7 @@ impl Layout {
     /// The groups of the locks, the queue and the registers.
     fn other_workloads(self) -> [u32; 3] {
         match self {
-            Self::OneGroup => [CRAWL_GROUP; 3],
+            Self::OneGroup | Self::WideArea => [CRAWL_GROUP; 3],
             Self::Spread | Self::Shards | Self::Jobs => [0, 2, 3],
         }
     }
@@ -66,7 +69,7 @@ impl Layout {
     }
 
     fn is_spread(self) -> bool {
-        self != Self::OneGroup
+        !matches!(self, Self::OneGroup | Self::WideArea)
     }
 }
 
@@ -247,5 +250,8 @@ async fn simulate(world: &Arc<World>) -> Result<(), Violation> {
 async fn disturb(world: &Arc<World>) -> Result<(), Violation> {
     faults::inject(world, Instant::now() + FAULT_PERIOD).await?;
     faults::heal(world).await?;
+    if world.layout == Layout::WideArea {
+        wide_area::keeps_its_leader(world).await?;
+    }
     faults::fail_over_on_slow_disks(world).await
 }

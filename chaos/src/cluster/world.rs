@@ -296,6 +296,9 @@ impl World {
         first: bool,
     ) -> Result<(), Violation> {
         let DiskContents { is_used, engine, mut files } = held;
+        if self.layout == Layout::WideArea && !is_used {
+            super::wide_area::place(self, number);
+        }
         if self.sabotage == Sabotage::LyingDisks {
             engine.inject(Fault::Lie);
         }

@@ -1,4 +1,4 @@
-//! Network faults: one-way and two-way partitions, latency, resets and corruption. Each node is reached through a relay in
+//! Network faults: one-way and two-way partitions, latency, rate limits, closed ports, resets and corruption. Each node is reached through a relay in
 //! this process, which finds a connection's source in the kernel's socket tables. This needs no privileges.
 //!
 //! Blocked data is delivered when the partition heals, as it would be by TCP retransmission.
@@ -11,9 +11,10 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
+use dolomedes_netproto::peer::memory::Uplink;
 use dolomedes_tests::process::connections;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -22,13 +23,15 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     runtime::Handle,
-    sync::{Mutex, watch},
+    sync::{Mutex, mpsc, watch},
     task::spawn_blocking,
-    time::sleep,
+    time::{Instant, sleep, sleep_until},
 };
 
 /// Bytes that a relay holds for one direction of a connection.
 const BUFFER: usize = 64 << 10;
+/// Chunks on their way through an uplink.
+const IN_FLIGHT: usize = 256;
 /// The pause after a failed `accept`.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -48,6 +51,7 @@ pub(super) struct LinkFaults {
     pub(super) processes: BTreeMap<u32, usize>,
     /// Latency per chunk of up to [`BUFFER`] bytes.
     pub(super) delay: Duration,
+    pub(super) uplinks: BTreeMap<End, Uplink>,
     /// Incremented to reset all connections.
     pub(super) resets: u64,
 }
@@ -77,6 +81,8 @@ impl Owners {
 #[derive(Clone)]
 struct Shared {
     owners: Arc<Mutex<Owners>>,
+    /// When each uplink has carried the earlier data: away from its node, or towards it.
+    free_at: Arc<Mutex<BTreeMap<(End, bool), Instant>>>,
     link_faults: watch::Receiver<LinkFaults>,
     /// Chunks still to be corrupted.
     flips: Arc<AtomicU64>,
@@ -97,7 +103,7 @@ impl Links {
     pub(super) fn new(runtime: Handle) -> Self {
         let (link_faults, heard) = watch::channel(LinkFaults::default());
         let (owners, flips, affected) = (Arc::default(), Arc::default(), Arc::default());
-        let shared = Shared { owners, link_faults: heard, flips, affected };
+        let shared = Shared { owners, free_at: Arc::default(), link_faults: heard, flips, affected };
         Self { runtime, link_faults, shared, relays: Vec::new() }
     }
 
@@ -133,6 +139,13 @@ impl Links {
             }
         });
         Ok((listen, reached))
+    }
+
+    /// Adds a relay that answers no connection, and returns its address.
+    pub(super) fn add_closed(&mut self) -> io::Result<SocketAddr> {
+        let closed = Uplink { only_dials_out: true, ..Uplink::default() };
+        self.change(|faults| _ = faults.uplinks.insert(End::Relay(self.relays.len()), closed));
+        Ok(self.add()?.1)
     }
 
     /// The index of the relay at `address`.
@@ -172,9 +185,10 @@ struct Direction {
 }
 
 impl Direction {
-    async fn is_cut(&self, link_faults: LinkFaults) -> bool {
-        if link_faults.cut.is_empty() {
-            return false;
+    /// The source and the destination, if any fault depends on them.
+    async fn ends(&self, link_faults: &LinkFaults) -> Option<(End, End)> {
+        if link_faults.cut.is_empty() && link_faults.uplinks.is_empty() {
+            return None;
         }
         let among = link_faults.processes.keys().copied().collect();
         let owner = self.shared.owners.lock().await.of(self.ports, self.since, among).await;
@@ -182,22 +196,60 @@ impl Direction {
             .and_then(|owner| link_faults.processes.get(&owner))
             .map_or(End::Clients, |relay| End::Relay(*relay));
         let near = End::Relay(self.place);
-        link_faults.cut.contains(&if self.inward { (far, near) } else { (near, far) })
+        Some(if self.inward { (far, near) } else { (near, far) })
+    }
+
+    /// Waits until the uplinks have room for `bytes`, and returns when those arrive.
+    async fn depart(&self, link_faults: &LinkFaults, (from, to): (End, End), bytes: usize) -> Instant {
+        let now = Instant::now();
+        let (mut sent, mut arrival) = (now, now);
+        for (end, is_inward) in [(from, false), (to, true)] {
+            let Some(uplink) = link_faults.uplinks.get(&end) else { continue };
+            let mut queues = self.shared.free_at.lock().await;
+            let free_at = queues.entry((end, is_inward)).or_insert(now);
+            arrival += uplink.arrival(free_at, now, bytes, fastrand::f64()) - now;
+            sent = sent.max(*free_at);
+            self.shared.affected.fetch_add(1, Relaxed);
+        }
+        if sent > now {
+            sleep_until(sent).await;
+        }
+        arrival
     }
 
     /// Forwards data until either end closes.
-    async fn forward(mut self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+    async fn forward(self, from: OwnedReadHalf, mut to: OwnedWriteHalf) {
+        let (resets, link_faults) = (self.resets, self.shared.link_faults.clone());
+        let (sender, mut in_flight) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT);
+        let deliver = async move {
+            while let Some((arrival, chunk)) = in_flight.recv().await {
+                if arrival > Instant::now() {
+                    sleep_until(arrival).await;
+                }
+                if to.write_all(&chunk).await.is_err() {
+                    return;
+                }
+            }
+            if link_faults.borrow().resets != resets {
+                let _ = to.as_ref().set_zero_linger();
+            }
+        };
+        tokio::join!(self.read(from, sender), deliver);
+    }
+
+    async fn read(mut self, mut from: OwnedReadHalf, to: mpsc::Sender<(Instant, Vec<u8>)>) {
         let mut buffer = vec![0; BUFFER];
         loop {
             let link_faults = self.shared.link_faults.borrow_and_update().clone();
             if link_faults.resets != self.resets {
                 self.shared.affected.fetch_add(1, Relaxed);
                 // Send RST instead of FIN to both ends.
-                let _ = (from.as_ref().set_zero_linger(), to.as_ref().set_zero_linger());
+                let _ = from.as_ref().set_zero_linger();
                 return;
             }
             let delay = link_faults.delay;
-            if self.is_cut(link_faults).await {
+            let ends = self.ends(&link_faults).await;
+            if ends.is_some_and(|ends| link_faults.cut.contains(&ends)) {
                 self.shared.affected.fetch_add(1, Relaxed);
                 if self.shared.link_faults.changed().await.is_err() {
                     return;
@@ -225,7 +277,11 @@ impl Direction {
                     sleep(delay).await;
                     self.shared.affected.fetch_add(1, Relaxed);
                 }
-                if to.write_all(&buffer[..length]).await.is_err() {
+                let arrival = match ends {
+                    Some(ends) => self.depart(&link_faults, ends, length).await,
+                    None => Instant::now(),
+                };
+                if to.send((arrival, buffer[..length].to_vec())).await.is_err() {
                     return;
                 }
             }
@@ -233,7 +289,18 @@ impl Direction {
     }
 }
 
-async fn carry(near: TcpStream, node: SocketAddr, inward: Direction, outward: Direction) {
+async fn carry(mut near: TcpStream, node: SocketAddr, inward: Direction, outward: Direction) {
+    if inward
+        .shared
+        .link_faults
+        .borrow()
+        .uplinks
+        .get(&End::Relay(inward.place))
+        .is_some_and(|uplink| uplink.only_dials_out)
+    {
+        let _ = tokio::io::copy(&mut near, &mut tokio::io::sink()).await;
+        return;
+    }
     let Ok(far) = TcpStream::connect(node).await else { return };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());

@@ -122,6 +122,16 @@ impl Machines {
         Ok(node)
     }
 
+    /// Starts a worker whose advertised address drops all connections.
+    pub(super) fn join_behind_nat(&mut self) -> Result<u64, Stop> {
+        self.launch.store(&self.cluster.next_dir())?;
+        let links = self.links.as_mut().ok_or_else(|| unsupported("this cluster has no relays"))?;
+        let advertised = links.add_closed().map_err(unsupported)?.to_string();
+        let node = self.cluster.join_at(&["--worker", "--advertise", &advertised]).id;
+        self.update_relays();
+        Ok(node)
+    }
+
     /// Removes a node from the cluster permanently.
     pub(super) fn remove(&mut self, node: u64) -> Result<(), Stop> {
         let place = self.place(node)?;
@@ -337,7 +347,7 @@ impl Machines {
         links.change(|link_faults| link_faults.processes = processes);
     }
 
-    fn end(&self, node: Option<u64>) -> Result<End, Stop> {
+    pub(super) fn end(&self, node: Option<u64>) -> Result<End, Stop> {
         let Some(node) = node else { return Ok(End::Clients) };
         let address = &self.cluster.nodes[self.place(node)?].address;
         let relay = self.links()?.relay(address);

@@ -22,6 +22,7 @@ mod sink;
 mod steps;
 mod totals;
 mod upgrade;
+mod wide_area;
 
 use std::{
     os::unix::process::CommandExt as _,
@@ -33,15 +34,14 @@ use dolomedes_tests::{
     say,
     wait::{is_interrupted, pause},
 };
-
 pub use external::{ExternalCluster, read as read_cluster};
 pub use plan::{Plan, plans, read as read_plan};
 pub use report::{Report, Verdict};
 use rig::{Rig, Timeline};
+pub use totals::Totals;
 
 pub use crate::compat::drill::*;
 use crate::invariant::text_of_panic;
-pub use totals::Totals;
 
 /// Set once the process runs in a private mount namespace.
 const MOUNTS: &str = "DOLOMEDES_CHAOS_MOUNTS";

@@ -21,12 +21,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 impl Rig {
     pub(super) fn busy_neighbour(&mut self, time: Duration) -> Result<(), Stop> {
-        let before = eventually("the leaders settle", TIMEOUT, || {
-            let earlier = self.terms();
-            pause(SETTLE_TIME);
-            let later = self.terms();
-            if earlier == later { Ok(later) } else { Err(later) }
-        });
+        let before = self.settled_terms();
         let count = LOOPS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
         self.note(EventKind::Fault, format!("{count} busy loops start"));
         let mut loops = Vec::new();
@@ -41,8 +36,21 @@ impl Rig {
         }
         drop(loops);
         self.note(EventKind::Healed, "the busy loops end");
+        self.expect_terms(&before)
+    }
+
+    pub(super) fn settled_terms(&self) -> BTreeMap<u64, u64> {
+        eventually("the leaders settle", TIMEOUT, || {
+            let earlier = self.terms();
+            pause(SETTLE_TIME);
+            let later = self.terms();
+            if earlier == later { Ok(later) } else { Err(later) }
+        })
+    }
+
+    pub(super) fn expect_terms(&self, before: &BTreeMap<u64, u64>) -> Result<(), Stop> {
         let after = self.terms();
-        if after != before {
+        if after != *before {
             return Err(Stop::Broken(format!(
                 "the groups held elections: their terms went from {before:?} to {after:?}"
             )));

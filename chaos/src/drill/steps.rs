@@ -234,6 +234,23 @@ impl Rig {
                 self.note(Fault, format!("links have {} ms of added latency", time.0.as_millis()));
                 self.machines.link_faults(|link_faults| link_faults.delay = time.0)?;
             }
+            Step::Uplink(link) => {
+                for node in self.select(&link.node)? {
+                    self.set_uplink(node, link)?;
+                }
+            }
+            Step::Steady(time) => {
+                let before = self.settled_terms();
+                pause(time.0);
+                self.expect_terms(&before)?;
+                self.note(EventKind::Seen, format!("no election in {} s", time.0.as_secs()));
+            }
+            Step::JoinBehindNat(()) => {
+                let node = self.machines.join_behind_nat()?;
+                self.it = vec![node];
+                self.note(Healed, format!("worker {node} has joined from behind NAT"));
+            }
+            Step::Expect(Expected::Pages) => self.it.iter().for_each(|node| self.has_fetched(*node)),
             Step::ResetLinks(()) => {
                 self.note(Fault, "all connections are reset");
                 self.machines.link_faults(|link_faults| link_faults.resets += 1)?;

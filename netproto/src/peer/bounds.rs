@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The newest cluster version that this binary supports.
-pub const MAX_CLUSTER_VERSION: u32 = 4;
+pub const MAX_CLUSTER_VERSION: u32 = 5;
 
 /// Maximum payload of a frame, in bytes. A batch of appends or a snapshot chunk fits easily.
 pub const MAX_FRAME: usize = 8 << 20;
@@ -27,8 +27,8 @@ pub(super) const SNAPSHOT_CALLS: usize = 4;
 /// reconnect.
 pub(super) const SERVER_SLACK: usize = 2;
 
-/// Connections accepted from one peer: three lanes, plus dead connections that have not been detected yet.
-pub(super) const CONNECTIONS_PER_PEER: usize = 16;
+/// Connections accepted from one peer: five lanes, plus dead connections that have not been detected yet.
+pub(super) const CONNECTIONS_PER_PEER: usize = 32;
 
 /// HTTP/2 flow-control window of a stream, in bytes.
 pub(super) const STREAM_WINDOW: u32 = 512 << 10;
@@ -39,11 +39,15 @@ pub(super) const CONNECTION_WINDOW: u32 = 32 << 20;
 /// HTTP/2 frame size: large payloads need few frames, yet other streams can interleave.
 pub(super) const HTTP2_FRAME: u32 = 64 << 10;
 
-/// Idle time before a ping is sent.
+/// How long a caller waits for data before it sends a ping.
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Ping timeout, after which the connection is closed. A frozen or partitioned peer is detected within four seconds.
-pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The silence after which a caller closes its connection to a frozen or partitioned peer.
+pub(super) const MAX_SILENCE: Duration = Duration::from_secs(4);
+/// A server's pings keep an idle connection from falling silent, and its entry in a NAT table from expiring.
+pub(super) const SERVER_PING_INTERVAL: Duration = Duration::from_secs(2);
+/// Long, because the answer may wait behind a transfer. A dead connection costs a server only memory.
+pub(super) const SERVER_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum length of an error message, in bytes.
 pub(super) const MAX_REASON: usize = 512;

@@ -1,32 +1,34 @@
-//! The peer client: an address book, three connections per peer, deadlines, and the snapshot rate limit.
+//! The peer client: an address book, the connections to each peer, and the rate limit of bulk transfers.
 
-use std::collections::HashMap;
-use std::io::ErrorKind;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
-
-use bytes::Bytes;
-use tokio::net::TcpStream;
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tonic::Request;
-
-use super::bounds::{FRAME_OVERHEAD, MAX_FRAME, PROTOCOL_VERSION};
-use super::connection::LaneConnection;
-use super::hello::{self, ANY_NODE, Hello, Member};
-use super::link::{Link, SendError};
-use super::rate::Bucket;
-use super::stream::{self, End, Outgoing, Requests, StreamEnd};
-use super::wire::Frame;
-use super::wire::peer_client::PeerClient as Stub;
-use super::{
-    Lane, NodeNumber, PeerError, PeerStream, Pending, STREAM_DEPTH, Security, Transport, frame, status,
+use std::{
+    collections::HashMap,
+    io::ErrorKind,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
+    },
+    time::{Duration, Instant},
 };
 
-/// Time for a peer to accept a stream.
-const OPEN_DEADLINE: Duration = Duration::from_secs(5);
+use bytes::Bytes;
+use tokio::{net::TcpStream, runtime::Handle, sync::Notify};
+use tonic::Request;
 
+use super::{
+    Lane, NodeNumber, PeerError, PeerStream, Pending, Security, Transport,
+    bounds::PROTOCOL_VERSION,
+    connection::{LaneConnection, seal, stub, unreachable},
+    frame,
+    hello::{self, ANY_NODE, Hello, Member},
+    link::Link,
+    path::{Path, Route},
+    rate::Bucket,
+    status,
+};
+
+/// A larger control request takes a connection of its own.
+const LARGE_BYTES: usize = 32 << 10;
+const API_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for probing whether a port is open.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -47,23 +49,39 @@ struct Inner {
     created: Instant,
     /// One entry per member. The caller removes those of former members.
     book: Mutex<HashMap<NodeNumber, Entry>>,
+    book_changed: Notify,
     snapshot_rate: Mutex<Bucket>,
+    /// Whether that rate applies to all bulk transfers.
+    is_capped: AtomicBool,
     cluster_version: AtomicU32,
 }
 
-#[derive(Debug)]
-struct Entry {
-    address: String,
-    control: Arc<LaneConnection>,
+/// The connections to one peer. Each is opened on its first use.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) path: Arc<Path>,
+    pub(super) control: Arc<LaneConnection>,
+    /// For the control requests that would hold up heartbeats.
+    large: Arc<LaneConnection>,
     append: Arc<LaneConnection>,
     snapshot: Arc<LaneConnection>,
+    /// Always direct, so that no tunnel runs inside another.
+    pub(super) tunnels: Arc<LaneConnection>,
 }
 
 impl Entry {
+    /// After a change of the route.
+    pub(super) fn reconnect(&self) {
+        for line in [&self.control, &self.large, &self.append, &self.snapshot] {
+            line.release();
+        }
+    }
+
     fn close(&self) {
-        for line in [&self.control, &self.append, &self.snapshot] {
+        for line in [&self.control, &self.large, &self.append, &self.snapshot, &self.tunnels] {
             line.close();
         }
+        self.path.state().set_route(Route::Direct);
     }
 }
 
@@ -83,6 +101,8 @@ impl PeerClient {
             runtime,
             created: Instant::now(),
             book: Mutex::default(),
+            book_changed: Notify::new(),
+            is_capped: AtomicBool::new(false),
             cluster_version: AtomicU32::new(PROTOCOL_VERSION),
             snapshot_rate: Mutex::new(Bucket::new(snapshot_rate, Duration::ZERO)),
         };
@@ -92,20 +112,20 @@ impl PeerClient {
     /// Sets the `host:port` of `node`. If it changes, the old connections are closed.
     pub fn set_address(&self, node: NodeNumber, address: String) {
         let mut book = self.inner.book();
-        if book.get(&node).is_some_and(|entry| entry.address == address) {
+        if book.get(&node).is_some_and(|entry| entry.path.address == address) {
             return;
         }
-        let to = Member { cluster: self.inner.local.cluster, node };
-        let line = |line| {
-            let Inner { local, security, runtime, .. } = &*self.inner;
-            Arc::new(LaneConnection::new(*local, to, line, &address, security, runtime))
-        };
+        let path = self.inner.new_path(node, &address);
+        let line = |kind| self.inner.new_line(&path, kind);
         let entry = Entry {
+            large: line(hello::LaneKind::Control),
             control: line(hello::LaneKind::Control),
             append: line(hello::LaneKind::Append),
             snapshot: line(hello::LaneKind::Snapshot),
-            address,
+            tunnels: line(hello::LaneKind::Append).with_route(Route::Direct),
+            path,
         };
+        self.inner.book_changed.notify_one();
         if let Some(old) = book.insert(node, entry) {
             old.close();
         }
@@ -118,16 +138,13 @@ impl PeerClient {
 
     /// Requires `version` of all peers from now on. Open streams were admitted under a lower version, so they are closed.
     pub fn raise_cluster_version(&self, version: u32) {
-        let Inner { local, security, runtime, cluster_version, .. } = &*self.inner;
         let mut book = self.inner.book();
-        if cluster_version.fetch_max(version, SeqCst) >= version {
+        if self.inner.cluster_version.fetch_max(version, SeqCst) >= version {
             return;
         }
-        for (&node, entry) in book.iter_mut() {
-            let to = Member { cluster: local.cluster, node };
-            let line =
-                LaneConnection::new(*local, to, hello::LaneKind::Append, &entry.address, security, runtime);
-            std::mem::replace(&mut entry.append, Arc::new(line)).close();
+        for entry in book.values_mut() {
+            let line = self.inner.new_line(&entry.path, hello::LaneKind::Append);
+            std::mem::replace(&mut entry.append, line).close();
         }
     }
 
@@ -160,9 +177,12 @@ impl PeerClient {
     ) -> Result<(NodeNumber, Bytes), PeerError> {
         let Inner { local, security, runtime, .. } = &*self.inner;
         let lost = |detail: String| PeerError::Lost { node: ANY_NODE, detail };
+        let path = self.inner.new_path(ANY_NODE, address);
         let exchange = async {
             let frame = seal(ANY_NODE, request)?;
-            let link = Link::connect(address, Member { node: ANY_NODE, ..*local }, security, runtime).await;
+            let link =
+                Link::connect(&path, &Route::Direct, Member { node: ANY_NODE, ..*local }, security, runtime)
+                    .await;
             let link = link.map_err(|error| unreachable(ANY_NODE, &error))?;
             let version = since.max(self.cluster_version());
             let hello = Hello { version, ..Hello::new(*local, ANY_NODE, hello::LaneKind::Control) };
@@ -178,15 +198,66 @@ impl PeerClient {
             let response = frame::open(response.into_inner()).map_err(|error| lost(error.to_string()))?;
             Ok((node, response))
         };
-        let result = tokio::time::timeout(deadline, exchange).await;
-        result.unwrap_or_else(|_| Err(lost(format!("no answer within {deadline:?}"))))
+        let result = path.within(deadline, Box::pin(exchange)).await;
+        result.unwrap_or_else(|| Err(lost(format!("no answer within {deadline:?}"))))
     }
 
     /// Removes the address of `node` and closes its connections.
     pub fn forget(&self, node: NodeNumber) {
         if let Some(entry) = self.inner.book().remove(&node) {
             entry.close();
+            self.inner.book_changed.notify_one();
         }
+    }
+
+    /// Limits snapshots and all callers of [`Self::pace`] to so many bytes per second together.
+    #[doc(hidden)]
+    pub fn cap_transfers(&self, rate: u64) {
+        *self.inner.snapshot_rate.lock().unwrap_or_else(PoisonError::into_inner) =
+            Bucket::new(rate, self.inner.created.elapsed());
+        self.inner.is_capped.store(true, SeqCst);
+    }
+
+    /// Waits until a bulk transfer may send `bytes`.
+    #[doc(hidden)]
+    pub async fn pace(&self, bytes: usize) {
+        if self.inner.is_capped.load(SeqCst) {
+            let mut charge = self.inner.charge();
+            tokio::time::sleep(charge.take(bytes)).await;
+            charge.spent();
+        }
+    }
+
+    /// The round trip to the farthest peer.
+    #[doc(hidden)]
+    pub fn longest_round_trip(&self) -> Duration {
+        self.inner.book().values().map(|entry| entry.path.round_trip()).max().unwrap_or_default()
+    }
+
+    /// A channel to the API of a peer, which takes the same route as the lanes. `None` if its address is unknown or malformed.
+    #[doc(hidden)]
+    pub fn api_channel(&self, node: NodeNumber) -> Option<tonic::transport::Channel> {
+        let (peers, first) = (self.clone(), self.path(node)?);
+        let path = Arc::new(move || peers.path(node).unwrap_or_else(|| first.clone()));
+        crate::wire::dial::to_node(
+            path,
+            Member { node, ..self.inner.local },
+            &self.inner.security,
+            API_CONNECT_TIMEOUT,
+        )
+    }
+
+    pub(super) fn path(&self, node: NodeNumber) -> Option<Arc<Path>> {
+        self.inner.book().get(&node).map(|entry| entry.path.clone())
+    }
+
+    pub(super) fn entries(&self) -> Vec<Entry> {
+        self.inner.book().values().cloned().collect()
+    }
+
+    /// Waits for a change of the entries.
+    pub(super) async fn changed(&self) {
+        self.inner.book_changed.notified().await;
     }
 }
 
@@ -206,12 +277,16 @@ impl Transport for PeerClient {
         Self::cluster_version(self)
     }
 
+    fn round_trip(&self, node: NodeNumber) -> Duration {
+        self.path(node).map_or(Duration::ZERO, |path| path.round_trip())
+    }
+
     fn is_gone(&self, node: NodeNumber) -> Pending<bool> {
-        let address = self.inner.book().get(&node).map(|entry| entry.address.clone());
+        let path = self.path(node).filter(|path| path.route().is_direct());
         let looking = async move {
-            let Some(address) = address else { return false };
-            let tried = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await;
-            matches!(tried, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+            let Some(path) = path else { return false };
+            let tried = path.within(PROBE_TIMEOUT, TcpStream::connect(&path.address)).await;
+            matches!(tried, Some(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
         };
         let looking = self.inner.runtime.spawn(looking);
         Box::pin(async move { looking.await.unwrap_or(false) })
@@ -219,7 +294,9 @@ impl Transport for PeerClient {
 
     fn open(&self, to: NodeNumber, opening: Bytes) -> Pending<Result<PeerStream, PeerError>> {
         let inner = Arc::clone(&self.inner);
-        Box::pin(async move { inner.open(to, opening).await })
+        Box::pin(async move {
+            inner.line(to, |entry| &entry.append)?.open(inner.cluster_version.load(SeqCst), opening).await
+        })
     }
 }
 
@@ -233,85 +310,41 @@ impl Inner {
         deadline: Duration,
     ) -> Result<Bytes, PeerError> {
         let line = self.line(to, |entry| match lane {
+            Lane::Control if request.len() > LARGE_BYTES => &entry.large,
             Lane::Control => &entry.control,
             Lane::Snapshot => &entry.snapshot,
         })?;
-        let frame = seal(to, request)?;
-        let mut sent = false;
-        let exchange = async {
-            let mut charge = Charge { rate: &self.snapshot_rate, created: self.created, bytes: 0 };
-            if lane == Lane::Snapshot {
-                let wait = charge.take(frame.payload.len());
-                if wait > deadline {
-                    let detail = format!("the snapshot lane is rate-limited for another {wait:?}");
-                    return Err(PeerError::Unreachable { node: to, detail });
-                }
-                tokio::time::sleep(wait).await;
-            }
-            let permit = line.room.acquire().await;
-            let _permit = permit.map_err(|error| unreachable(to, &SendError::Unsent(error.to_string())))?;
-            let link = line.link().await.map_err(|error| unreachable(to, &error))?;
-            sent = true;
-            charge.spent();
-            let metadata = line.metadata(since.max(self.cluster_version.load(SeqCst)));
-            let request = Request::from_parts(metadata, tonic::Extensions::new(), frame);
-            let answer = stub(link).call(request).await.map_err(|status| status::peer_error(to, &status))?;
-            line.answered();
-            let answer = frame::open(answer.into_inner())
-                .map_err(|error| PeerError::Lost { node: to, detail: error.to_string() })?;
-            if lane == Lane::Snapshot {
-                // The response has already arrived, so its size delays the next request.
-                charge.take(answer.len());
-                charge.spent();
-            }
-            Ok(answer)
-        };
-        match tokio::time::timeout(deadline, exchange).await {
-            Ok(result) => result,
-            Err(_) if sent => {
-                Err(PeerError::Lost { node: to, detail: format!("no answer within {deadline:?}") })
-            }
-            Err(_) => {
-                let detail = format!("the request could not be sent within {deadline:?}");
-                Err(PeerError::Unreachable { node: to, detail })
-            }
+        let version = since.max(self.cluster_version.load(SeqCst));
+        if lane == Lane::Control {
+            return line.call(version, request, deadline).await;
         }
+
+        let mut charge = self.charge();
+        let wait = charge.take(request.len());
+        if wait > deadline && !self.is_capped.load(SeqCst) {
+            let detail = format!("the snapshot lane is rate-limited for another {wait:?}");
+            return Err(PeerError::Unreachable { node: to, detail });
+        }
+        tokio::time::sleep(wait).await;
+        let answer = line.call(version, request, deadline).await;
+        if !matches!(answer, Err(PeerError::Unreachable { .. })) {
+            // The response has already arrived, so its size delays the next request.
+            charge.take(answer.as_ref().map_or(0, Bytes::len));
+            charge.spent();
+        }
+        answer
     }
 
-    async fn open(&self, to: NodeNumber, opening: Bytes) -> Result<PeerStream, PeerError> {
-        let line = self.line(to, |entry| &entry.append)?;
-        let opening = seal(to, opening)?;
-        let permit = Arc::clone(&line.room).try_acquire_owned().map_err(|_| PeerError::Unreachable {
-            node: to,
-            detail: format!("{} streams to the peer are already open", super::bounds::STREAMS_PER_PEER),
-        })?;
-        let mut sent = false;
-        let exchange = async {
-            let link = line.link().await.map_err(|error| unreachable(to, &error))?;
-            sent = true;
-            let closure = StreamEnd::default();
-            let (sender, outgoing) = Outgoing::new(to, Some(opening), &closure);
-            let (inbox, frames) = mpsc::channel(STREAM_DEPTH);
-            let metadata = line.metadata(self.cluster_version.load(SeqCst));
-            let request = Request::from_parts(metadata, tonic::Extensions::new(), Requests(outgoing));
-            let response =
-                stub(link).stream(request).await.map_err(|status| status::peer_error(to, &status))?;
-            line.answered();
-            let incoming = response.into_inner();
-            self.runtime.spawn(stream::pump(incoming, inbox, to, closure, End::Opener, permit));
-            Ok(PeerStream { sender, frames })
-        };
-        match tokio::time::timeout(OPEN_DEADLINE, exchange).await {
-            Ok(result) => result,
-            Err(_) if sent => Err(PeerError::Lost {
-                node: to,
-                detail: format!("it did not accept the stream within {OPEN_DEADLINE:?}"),
-            }),
-            Err(_) => {
-                let detail = format!("no connection within {OPEN_DEADLINE:?}");
-                Err(PeerError::Unreachable { node: to, detail })
-            }
-        }
+    fn charge(&self) -> Charge<'_> {
+        Charge { rate: &self.snapshot_rate, created: self.created, bytes: 0 }
+    }
+
+    fn new_path(&self, node: NodeNumber, address: &str) -> Arc<Path> {
+        Path::new(node, address, matches!(self.security, Security::Insecure))
+    }
+
+    fn new_line(&self, path: &Arc<Path>, kind: hello::LaneKind) -> Arc<LaneConnection> {
+        Arc::new(LaneConnection::new(self.local, path, kind, &self.security, &self.runtime))
     }
 
     fn line(
@@ -353,23 +386,4 @@ impl Drop for Charge<'_> {
             rate.refund(self.created.elapsed(), self.bytes);
         }
     }
-}
-
-fn seal(to: NodeNumber, payload: Bytes) -> Result<Frame, PeerError> {
-    frame::seal(payload).map_err(|error| PeerError::Refused { node: to, detail: error.to_string() })
-}
-
-fn unreachable(to: NodeNumber, error: &SendError) -> PeerError {
-    match error {
-        SendError::Refused(detail) => PeerError::Refused { node: to, detail: detail.clone() },
-        SendError::Unsent(detail) | SendError::Broken(detail) => {
-            PeerError::Unreachable { node: to, detail: detail.clone() }
-        }
-    }
-}
-
-fn stub(link: Link) -> Stub<Link> {
-    // HTTP/2 requires a scheme and an authority. The metadata names the real receiver.
-    let origin = hyper::Uri::from_static("http://node.dolomedes");
-    Stub::with_origin(link, origin).max_decoding_message_size(MAX_FRAME + FRAME_OVERHEAD)
 }

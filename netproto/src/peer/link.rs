@@ -1,32 +1,42 @@
 //! One connection to a peer: TCP, TLS, HTTP/2.
 
-use std::fmt;
-use std::future::Future;
-use std::io;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::{
+    fmt,
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
 
-use hyper::body::Incoming;
-use hyper::client::conn::http2;
+use hyper::{body::Incoming, client::conn::http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::{CertificateDer, ServerName};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::runtime::Handle;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    runtime::Handle,
+};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
-use super::bounds::{CONNECTION_WINDOW, HTTP2_FRAME, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW};
-use super::hello::{ANY_NODE, Member};
-use super::identity::API_NAME;
-use super::{Security, security, status};
+use super::{
+    Security,
+    bounds::{CONNECTION_WINDOW, HTTP2_FRAME, KEEP_ALIVE_INTERVAL, MAX_SILENCE, STREAM_WINDOW},
+    hello::{ANY_NODE, Member},
+    identity::API_NAME,
+    path::{Path, Route},
+    security,
+    stall::PING_TIMEOUT,
+    status,
+};
 
-/// Time for name look-up, TCP and TLS together.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+/// Time for the name look-up and TCP, and again for TLS.
+pub(super) const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +51,10 @@ pub(super) enum SendError {
     #[error("{0}")]
     Broken(String),
 }
+
+/// An extension of a request, which is set when the response begins.
+#[derive(Clone, Default)]
+pub(super) struct Responding(pub(super) Arc<AtomicBool>);
 
 /// An open connection. Clones share it; it ends when [`Link::close`] is called or all clones and streams are gone.
 #[derive(Clone)]
@@ -60,48 +74,34 @@ impl fmt::Debug for Link {
 }
 
 impl Link {
-    /// Connects to `address`, where `to` should be. For [`ANY_NODE`], any certificate from the cluster's CA is accepted.
+    /// Connects to the end of `path`, where `to` should be. For [`ANY_NODE`], any certificate from the cluster's CA is accepted.
     pub(super) async fn connect(
-        address: &str,
+        path: &Arc<Path>,
+        route: &Route,
         to: Member,
         security: &Security,
         runtime: &Handle,
     ) -> Result<Self, SendError> {
-        let connecting = async {
-            let tcp = TcpStream::connect(address)
-                .await
-                .map_err(|error| SendError::Unsent(format!("connecting to {address}: {error}")))?;
-            let reached = tcp.peer_addr().map_err(|error| SendError::Unsent(error.to_string()))?;
-            if !security.suffices_for(reached.ip()) {
-                return Err(SendError::Unsent(format!("{reached} is not on loopback and there is no TLS")));
-            }
-            // The connection also works without TCP_NODELAY.
-            let _ = tcp.set_nodelay(true);
-            let refusal = Refusal::default();
-            match security {
-                Security::Insecure => Self::handshake(tcp, refusal, runtime).await,
-                Security::Mutual(tls) => {
-                    let name = match to.node {
-                        ANY_NODE => ServerName::try_from(API_NAME).map_err(|error| error.to_string()),
-                        _ => security::server_name(to),
-                    };
-                    let name = name.map_err(SendError::Unsent)?;
-                    let connector = TlsConnector::from(Arc::clone(&tls.client));
-                    let epoch = tls.epoch();
-                    let stream =
-                        connector.connect(name, tcp).await.map_err(|error| tls_error(address, &error))?;
-                    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-                    let certificate = shown.map(|shown| Arc::new(shown.clone().into_owned()));
-                    let stream = AlertWatcher { inner: epoch.bind(stream), refusal: refusal.clone() };
-                    Ok(Self { certificate, ..Self::handshake(stream, refusal, runtime).await? })
-                }
-            }
+        let address = &path.address;
+        let stream = path.connect(route, CONNECT_DEADLINE, MAX_SILENCE).await;
+        let stream =
+            stream.map_err(|error| SendError::Unsent(format!("connecting to {address}: {error}")))?;
+        let refusal = Refusal::default();
+        let Security::Mutual(tls) = security else { return Self::handshake(stream, refusal, runtime).await };
+
+        let name = match to.node {
+            ANY_NODE => ServerName::try_from(API_NAME).map_err(|error| error.to_string()),
+            _ => security::server_name(to),
         };
-        let result = tokio::time::timeout(CONNECT_DEADLINE, connecting).await;
-        let late = || {
-            SendError::Unsent(format!("connecting to {address}: no connection within {CONNECT_DEADLINE:?}"))
-        };
-        result.unwrap_or_else(|_| Err(late()))
+        let epoch = tls.epoch();
+        let securing =
+            TlsConnector::from(Arc::clone(&tls.client)).connect(name.map_err(SendError::Unsent)?, stream);
+        let stream =
+            path.handshake(CONNECT_DEADLINE, securing).await.map_err(|error| tls_error(address, &error))?;
+        let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let certificate = shown.map(|shown| Arc::new(shown.clone().into_owned()));
+        let stream = AlertWatcher { inner: epoch.bind(stream), refusal: refusal.clone() };
+        Ok(Self { certificate, ..Self::handshake(stream, refusal, runtime).await? })
     }
 
     async fn handshake<S>(stream: S, refusal: Refusal, runtime: &Handle) -> Result<Self, SendError>
@@ -115,8 +115,7 @@ impl Link {
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .keep_alive_while_idle(true)
+            .keep_alive_timeout(PING_TIMEOUT)
             .handshake(TokioIo::new(stream))
             .await
             .map_err(|error| SendError::Unsent(status::chain(&error)))?;
@@ -159,12 +158,16 @@ impl tower::Service<hyper::Request<Body>> for Link {
     }
 
     fn call(&mut self, request: hyper::Request<Body>) -> Self::Future {
+        let responding = request.extensions().get::<Responding>().cloned();
         let sent = self.sending.try_send_request(request);
         let (refusal, answered) = (self.refusal.clone(), Arc::clone(&self.answered));
         Box::pin(async move {
             match sent.await {
                 Ok(response) => {
                     answered.store(true, Ordering::Relaxed);
+                    if let Some(Responding(flag)) = responding {
+                        flag.store(true, Ordering::Relaxed);
+                    }
                     Ok(response)
                 }
                 Err(failed) => {

@@ -1,6 +1,8 @@
 //! An in-memory network for tests and simulations. It can partition, delay or drop traffic and disconnect nodes. On a
 //! single-threaded runtime, the seed makes it deterministic.
 
+mod uplink;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -11,13 +13,19 @@ use std::{
 use bytes::Bytes;
 use tokio::{
     sync::{mpsc, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
+#[doc(hidden)]
+pub use self::uplink::Uplink;
 use super::{Handler, Lane, NodeNumber, PeerError, PeerStream, Pending, STREAM_DEPTH, Transport};
+use crate::deadline::{extend, sending_time};
 
 /// Timeout of an unresponsive connection, like the keepalive of the real transport.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long a node that only dials out takes to open its reverse tunnels.
+const TUNNEL_SETUP: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct State {
@@ -27,6 +35,8 @@ struct State {
     /// Partitioned directions.
     cut: BTreeSet<(u64, u64)>,
     delay: Duration,
+    uplinks: BTreeMap<u64, Uplink>,
+    joined_at: BTreeMap<u64, Instant>,
     /// Loss rate of requests and of responses, per thousand.
     lost: u32,
     /// Remaining calls allowed on the snapshot lane; `None` is unlimited.
@@ -68,6 +78,7 @@ impl Net {
 
     /// Connects `node`, whose requests go to `handler`.
     pub fn join(&self, node: u64, handler: Arc<dyn Handler>) {
+        self.lock().joined_at.insert(node, Instant::now());
         self.change(|state| state.nodes.insert(node, handler));
     }
 
@@ -107,6 +118,54 @@ impl Net {
         self.lock().delay = delay;
     }
 
+    /// Gives a node a link of its own, in addition to that latency. Its rate applies to each call and stream.
+    #[doc(hidden)]
+    pub fn set_uplink(&self, node: u64, uplink: Uplink) {
+        self.lock().uplinks.insert(node, uplink);
+    }
+
+    fn uplink(&self, node: u64) -> Uplink {
+        self.lock().uplinks.get(&node).copied().unwrap_or_default()
+    }
+
+    /// When a message has crossed the uplinks of both ends.
+    fn arrival(&self, ends: [u64; 2], free_at: &mut [Instant; 2], bytes: usize) -> Instant {
+        let mut at = Instant::now();
+        for (node, free_at) in ends.into_iter().zip(free_at) {
+            if let Some(uplink) = self.lock().uplinks.get(&node) {
+                let chance = self.dice.lock().unwrap_or_else(PoisonError::into_inner).f64();
+                at = uplink.arrival(free_at, at, bytes, chance);
+            }
+        }
+        at
+    }
+
+    /// Delays the frames of a stream by the uplinks, several at a time.
+    fn through_uplinks(&self, ends: [u64; 2], mut sent: mpsc::Receiver<Bytes>) -> mpsc::Receiver<Bytes> {
+        if self.lock().uplinks.is_empty() {
+            return sent;
+        }
+        let (depart, mut in_flight) = mpsc::channel(STREAM_DEPTH);
+        let (arrive, arrived) = mpsc::channel(1);
+        let net = self.clone();
+        tokio::spawn(async move {
+            let mut free_at = [Instant::now(); 2];
+            while let Some(frame) = sent.recv().await
+                && depart.send((net.arrival(ends, &mut free_at, frame.len()), frame)).await.is_ok()
+            {
+            }
+        });
+        tokio::spawn(async move {
+            while let Some((at, frame)) = in_flight.recv().await {
+                sleep_until(at).await;
+                if arrive.send(frame).await.is_err() {
+                    return;
+                }
+            }
+        });
+        arrived
+    }
+
     /// Sets the loss rate of requests and of responses, per thousand.
     pub fn lose(&self, of_a_thousand: u32) {
         self.lock().lost = of_a_thousand;
@@ -134,8 +193,12 @@ impl Net {
 
     /// Simulates a message that bypasses the handlers. Waits for the latency and returns whether it arrived.
     pub async fn pass(&self, from: u64, to: u64) -> bool {
+        self.send(from, to, 0).await
+    }
+
+    async fn send(&self, from: u64, to: u64, bytes: usize) -> bool {
         let delay = self.lock().delay;
-        sleep(delay).await;
+        sleep_until(self.arrival([from, to], &mut [Instant::now(); 2], bytes) + delay).await;
         self.passes(from, to)
     }
 
@@ -152,13 +215,21 @@ impl Net {
         !lost && !state.cut.contains(&(from, to))
     }
 
-    fn there(&self, node: u64) -> Result<Arc<dyn Handler>, PeerError> {
+    fn there(&self, from: u64, node: u64) -> Result<Arc<dyn Handler>, PeerError> {
+        if self.uplink(node).only_dials_out {
+            let state = self.lock();
+            let is_new = state.joined_at.get(&node).is_none_or(|at| at.elapsed() < TUNNEL_SETUP);
+            if is_new || state.cut.contains(&(node, from)) {
+                return Err(PeerError::Unreachable { node, detail: "it has opened no tunnel".to_owned() });
+            }
+        }
         let unreachable = || PeerError::Unreachable { node, detail: "connection refused".to_owned() };
         self.lock().nodes.get(&node).cloned().ok_or_else(unreachable)
     }
 
     /// Relays frames in one direction until a partition, a disconnect or a close.
-    async fn carry(self, from: u64, to: u64, mut sent: mpsc::Receiver<Bytes>, out: Frames) {
+    async fn carry(self, from: u64, to: u64, sent: mpsc::Receiver<Bytes>, out: Frames) {
+        let mut sent = self.through_uplinks([from, to], sent);
         let mut changes = self.changes.subscribe();
         let incarnations =
             |state: &State| [from, to].map(|node| state.incarnations.get(&node).copied().unwrap_or_default());
@@ -242,12 +313,13 @@ impl Transport for NodeTransport {
         request: Bytes,
         deadline: Duration,
     ) -> Pending<Result<Bytes, PeerError>> {
+        let deadline = extend(deadline, self.round_trip(to)).saturating_add(sending_time(request.len()));
         let (side, net, node) = (self.clone(), self.net.clone(), self.node);
         Box::pin(async move {
             let lost = || PeerError::Lost { node: to, detail: "no answer in time".to_owned() };
             let exchange = async {
                 net.lock().calls += 1;
-                let handler = net.there(to)?;
+                let handler = net.there(node, to)?;
                 side.check_connected()?;
                 if lane == Lane::Snapshot {
                     let mut state = net.lock();
@@ -258,12 +330,12 @@ impl Transport for NodeTransport {
                     }
                     state.snapshot_bytes += request.len();
                 }
-                if !net.pass(node, to).await {
+                if !net.send(node, to, request.len()).await {
                     sleep(IDLE_TIMEOUT).await;
                     return Err(lost());
                 }
                 let answer = handler.call(node, lane, request).await;
-                if !net.pass(to, node).await {
+                if !net.send(to, node, answer.as_ref().map_or(0, Bytes::len)).await {
                     sleep(IDLE_TIMEOUT).await;
                     return Err(lost());
                 }
@@ -273,8 +345,15 @@ impl Transport for NodeTransport {
         })
     }
 
+    fn round_trip(&self, node: NodeNumber) -> Duration {
+        let delay = self.net.lock().delay;
+        2 * (delay + self.net.uplink(self.node).delay + self.net.uplink(node).delay)
+    }
+
     fn is_gone(&self, node: NodeNumber) -> Pending<bool> {
-        let gone = !self.net.lock().nodes.contains_key(&node) && self.net.passes(self.node, node);
+        let gone = !self.net.uplink(node).only_dials_out
+            && !self.net.lock().nodes.contains_key(&node)
+            && self.net.passes(self.node, node);
         Box::pin(async move { gone })
     }
 
@@ -282,7 +361,7 @@ impl Transport for NodeTransport {
         let (side, net, node) = (self.clone(), self.net.clone(), self.node);
         Box::pin(async move {
             net.lock().openings += 1;
-            let handler = net.there(to)?;
+            let handler = net.there(node, to)?;
             side.check_connected()?;
             if net.lock().cut.contains(&(node, to)) || net.lock().cut.contains(&(to, node)) {
                 std::future::pending::<()>().await;

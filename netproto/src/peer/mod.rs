@@ -13,6 +13,9 @@ mod hello;
 pub mod identity;
 pub(crate) mod link;
 pub mod memory;
+#[doc(hidden)]
+pub mod monitor;
+pub(crate) mod path;
 pub(crate) mod pinned;
 mod rate;
 mod reconnect;
@@ -20,8 +23,10 @@ pub(crate) mod security;
 mod server;
 mod service;
 mod socket;
+pub(crate) mod stall;
 mod status;
 mod stream;
+mod tunnel;
 mod version;
 
 /// The messages and the service, as generated.
@@ -30,19 +35,18 @@ mod wire {
     tonic::include_proto!("dolomedes.peer.v1");
 }
 
+use std::{fmt, future::Future, pin::Pin, time::Duration};
+
 pub use admission::{Gate, Membership, PeerConnection};
 pub use bounds::{MAX_CLUSTER_VERSION, MAX_FRAME, PROTOCOL_VERSION};
+use bytes::Bytes;
 pub use client::{PeerClient, SNAPSHOT_RATE};
 pub use hello::Member;
 pub use security::{MutualTls, Security, SecurityError};
 pub use server::{serve, serve_apart};
 pub use service::{PeerEndpoint, PeerService, ResponseStream, service};
-pub use version::VersionMismatch;
-
-use std::{fmt, future::Future, pin::Pin, time::Duration};
-
-use bytes::Bytes;
 use tokio::sync::mpsc;
+pub use version::VersionMismatch;
 
 pub use crate::compat::peer::*;
 
@@ -109,7 +113,7 @@ pub enum PeerError {
 
 /// Sends to peers. Tests and the simulator have their own.
 pub trait Transport: Send + Sync + fmt::Debug + 'static {
-    /// Creates a unary call with a timeout of `deadline`.
+    /// Creates a unary call. Its timeout is `deadline`, plus the time that the network needs.
     fn call(
         &self,
         to: NodeNumber,
@@ -131,6 +135,11 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
     /// A cluster version that all peers support.
     fn cluster_version(&self) -> u32 {
         PROTOCOL_VERSION
+    }
+
+    /// The measured round trip to a node, or zero.
+    fn round_trip(&self, _node: NodeNumber) -> Duration {
+        Duration::ZERO
     }
 
     /// Whether the process of `node` has exited, as shown by a refused connection. `false` if unknown.

@@ -1,31 +1,36 @@
 //! The accept loop: TLS, one [`PeerConnection`] per connection, HTTP/2 and graceful shutdown. Peers and clients share the port,
 //! but can be served by different runtimes.
 
-use std::future::Future;
-use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::{
+    future::Future,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
-use hyper::body::Incoming;
-use hyper::server::conn::http2;
-use hyper::service::service_fn;
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore};
-use tokio::task::JoinSet;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    runtime::Handle,
+    sync::{Notify, Semaphore},
+    task::JoinSet,
+};
 use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::service::Routes;
 use tower::ServiceExt;
 
-use super::bounds::{CONNECTION_WINDOW, HTTP2_FRAME, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW};
-use super::socket::Socket;
-use super::{PeerConnection, Security};
+use super::{
+    PeerConnection, Security,
+    bounds::{CONNECTION_WINDOW, HTTP2_FRAME, SERVER_PING_INTERVAL, SERVER_PING_TIMEOUT, STREAM_WINDOW},
+    socket::Socket,
+};
 
 /// Concurrent connections from peers and clients. Further ones wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 1024;
@@ -185,8 +190,7 @@ async fn serve_connection(
     security: Security,
     stopping: CancellationToken,
 ) {
-    // The connection also works without TCP_NODELAY.
-    let _ = tcp.set_nodelay(true);
+    super::socket::tune(&tcp);
     let Security::Mutual(tls) = security else {
         return serve_http2(Socket::new(tcp), services, PeerConnection::new(None), stopping).await;
     };
@@ -250,8 +254,8 @@ fn http2<E>(executor: E) -> http2::Builder<E> {
         .max_frame_size(HTTP2_FRAME)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+        .keep_alive_interval(SERVER_PING_INTERVAL)
+        .keep_alive_timeout(SERVER_PING_TIMEOUT);
     http2
 }
 

@@ -1,12 +1,24 @@
-//! A TCP socket that follows its task from one runtime to another.
+//! Socket options, and a TCP socket that follows its task from one runtime to another.
 
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::runtime::{self, Handle};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    runtime::{self, Handle},
+};
+
+/// Makes small messages leave at once. The connection also works without these options.
+pub(super) fn tune(tcp: &TcpStream) {
+    let _ = tcp.set_nodelay(true);
+    // Data that waits in HTTP/2's queues can be overtaken by other calls, unlike data in the kernel's.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(tcp).set_tcp_notsent_lowat(32 << 10);
+}
 
 /// A plain [`TcpStream`] gets its events from the runtime that accepted it, so each would wake a thread of both runtimes.
 pub(super) struct Socket {

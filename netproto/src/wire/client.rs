@@ -24,7 +24,8 @@ use super::{
 };
 use crate::{
     backoff::Backoff,
-    peer::{SecurityError, identity::NodeIdentity},
+    deadline,
+    peer::{SecurityError, identity::NodeIdentity, path::Path},
 };
 
 /// The first retry delay after all members have failed.
@@ -58,9 +59,9 @@ pub(super) enum OnSilence {
 /// Client configuration.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// Timeout of one operation, including retries.
+    /// Timeout of one operation, including retries. A long round trip and a transfer in progress extend it.
     pub deadline: Duration,
-    /// How long connecting to one member may take.
+    /// How long connecting to one member may take on a local network.
     pub connect: Duration,
     /// The credentials, which also identify the cluster.
     pub access: Access,
@@ -177,6 +178,22 @@ impl Client {
         self.with_members_from(&self.shared.favourite, OnSilence::Wait, call).await
     }
 
+    /// As [`Self::with_members`] for a read, which need not wait for a member that has frozen.
+    #[doc(hidden)]
+    pub async fn read<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        self.with_members_from(&self.shared.favourite, OnSilence::MoveOn, call).await
+    }
+
+    /// The timeout for calls that may take `local` on a local network.
+    #[doc(hidden)]
+    pub fn extend(&self, local: Duration) -> Duration {
+        let longest = self.shared.members.all().iter().map(|member| member.path.round_trip()).max();
+        deadline::extend(local, longest.unwrap_or_default())
+    }
+
     /// As [`Self::with_leader`], for group 0.
     pub(super) async fn with_meta<T, F>(
         &self,
@@ -232,7 +249,6 @@ impl Client {
     {
         let Shared { members, options, .. } = &*self.shared;
         let begun = Instant::now();
-        let end = begun + options.deadline;
         let mut backoff = Backoff::new(ELECTION_PAUSE * 2, MAX_PAUSE);
         let mut pause = PAUSE;
         let mut failures = Failures::default();
@@ -247,7 +263,7 @@ impl Client {
             // The reasons why members failed verification.
             let mut distrusted = Vec::new();
             for at in members.order(first, all.len()) {
-                let Member { address, connection, timed_out, .. } = &all[at];
+                let Member { address, connection, path, timed_out, .. } = &all[at];
                 let mut asked = CurrentMember {
                     favourite,
                     held,
@@ -261,7 +277,7 @@ impl Client {
                     continue;
                 }
                 // Boxed: the future has kilobytes, which every enclosing future would copy.
-                let answer = timeout_at(end, Box::pin(call(connection.clone())));
+                let answer = while_moving(path, begun + options.deadline, Box::pin(call(connection.clone())));
                 let may_move_on = on_silence == OnSilence::MoveOn
                     && (begun.elapsed() < ABANDON_TIME || !abandoned.contains(&at));
                 let answer = tokio::select! {
@@ -276,15 +292,15 @@ impl Client {
                     }
                 };
                 match answer {
-                    Ok(Ok(answer)) => {
+                    Some(Ok(answer)) => {
                         timed_out.store(false, Ordering::Relaxed);
                         asked.answered = true;
                         favourite.store(at, Ordering::Relaxed);
                         members.refresh_from(connection, failed);
                         return Ok(answer);
                     }
-                    Ok(Err(status)) if !is_broken(&status) => return Err(ClientError::Refused(status)),
-                    Ok(Err(status)) => {
+                    Some(Err(status)) if !is_broken(&status) => return Err(ClientError::Refused(status)),
+                    Some(Err(status)) => {
                         let why = dial::not_connected(&status);
                         timed_out.store(matches!(why, Some(DialError::TimedOut(_))), Ordering::Relaxed);
                         if let Some(DialError::Distrusted(reason)) = why {
@@ -296,7 +312,7 @@ impl Client {
                             failures.record(at, cause, format!("{address}: {}", status.message()));
                         }
                     }
-                    Err(_) => {
+                    None => {
                         failures.record(at, Cause::Silent, format!("{address}: no answer"));
                         return Err(self.no_answer(failures.summary()));
                     }
@@ -308,7 +324,7 @@ impl Client {
             {
                 return Err(ClientError::Distrusted(reason));
             }
-            if Instant::now() + pause >= end {
+            if Instant::now() + pause >= begun + self.extend(options.deadline) {
                 return Err(self.no_answer(failures.summary()));
             }
             sleep(pause).await;
@@ -381,6 +397,32 @@ impl Client {
             call(queues_client(connection), request.clone())
         })
         .await
+    }
+}
+
+/// Awaits `call` until `end`, extended by the round trip, and then for as long as its message may be what crosses the path.
+async fn while_moving<T>(path: &Path, end: Instant, mut call: impl Future<Output = T> + Unpin) -> Option<T> {
+    /// A sender sees progress only in steps of a socket buffer.
+    const WINDOW: Duration = Duration::from_secs(4);
+    let at_start = path.bytes();
+    let mut earlier = at_start;
+    let mut until = end.checked_sub(WINDOW).unwrap_or(end);
+    loop {
+        if let Ok(answer) = timeout_at(until, &mut call).await {
+            return Some(answer);
+        }
+
+        let (now, bytes) = (Instant::now(), path.bytes());
+        let is_moving = bytes - earlier >= deadline::MIN_RATE * WINDOW.as_secs()
+            && bytes - at_start <= MESSAGE_BYTES as u64;
+        earlier = bytes;
+        until = end + deadline::extend(Duration::ZERO, path.round_trip());
+        if is_moving {
+            until = until.max(now + WINDOW);
+        }
+        if until <= now {
+            return None;
+        }
     }
 }
 

@@ -26,7 +26,9 @@ impl Client {
     /// See [`with_members`](Self::with_members).
     pub async fn status(&self) -> Result<v1::StatusReply, ClientError> {
         let request = v1::StatusRequest { local: false };
-        self.cluster(request, |mut client, request| async move { client.status(request).await }).await
+        self.read(|to| async move { ClusterClient::new(to).status(request).await })
+            .await
+            .map(Response::into_inner)
     }
 
     /// Returns one member's local view, which works without a leader but may be stale.

@@ -1,29 +1,36 @@
 //! Connections to the API over TCP or TLS. The server is identified by its certificate, not its address.
 
-use std::error::Error;
-use std::future::Future;
-use std::io;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::{
+    error::Error,
+    future::Future,
+    io,
+    pin::Pin,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
-use tonic::transport::{Channel, Endpoint, Uri};
-use tonic::{Code, Status};
+use tonic::{
+    Code, Status,
+    transport::{Channel, Endpoint, Uri},
+};
 
-use crate::peer::identity::API_NAME;
-use crate::peer::link::{is_about_identity, tls_cause};
-use crate::peer::{Member, MutualTls, Security, security};
+use crate::peer::{
+    Member, MutualTls, Security,
+    identity::API_NAME,
+    link::{is_about_identity, tls_cause},
+    path::{Path, Stream},
+    security,
+    stall::PING_TIMEOUT,
+};
 
-/// Keepalive interval and timeout of an idle connection.
+/// The idle time before a ping, and the silence after which a connection is closed.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
+const MAX_SILENCE: Duration = Duration::from_secs(6);
 
 /// Each queued call dials separately. For this long after a connect timeout they fail immediately, so that an unresponsive
 /// machine costs one timeout in total.
@@ -55,14 +62,34 @@ pub fn may_have_happened(status: &Status) -> bool {
     unknown && not_connected(status).is_none()
 }
 
-/// A lazy, reconnecting channel to `address` (`HOST:PORT`), or `None` if that is malformed.
-pub(super) fn channel(address: &str, tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Option<Channel> {
+/// Gives the path for each new connection.
+type PathSource = Arc<dyn Fn() -> Arc<Path> + Send + Sync>;
+
+/// The path to `address` (`HOST:PORT`), or `None` if that is malformed.
+pub(super) fn path_to(address: &str) -> Option<Arc<Path>> {
+    let uri: Uri = format!("http://{}", address.strip_prefix("http://").unwrap_or(address)).parse().ok()?;
+    uri.port_u16()?;
+    Some(Path::direct(uri.authority()?.as_str()))
+}
+
+/// A lazy, reconnecting channel.
+pub(super) fn channel(path: Arc<Path>, tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Option<Channel> {
     let name = ServerName::try_from(API_NAME).ok()?;
-    dial(address, tls.map(|config| Tls { config, name, node: None }), timeout)
+    dial(Arc::new(move || path.clone()), tls.map(|config| Tls { config, name, node: None }), timeout)
 }
 
 /// A channel to another node's API, authenticated as this node. `None` if the address is malformed.
 pub fn node_channel(address: &str, to: Member, security: &Security, timeout: Duration) -> Option<Channel> {
+    let path = path_to(address)?;
+    to_node(Arc::new(move || path.clone()), to, security, timeout)
+}
+
+pub(crate) fn to_node(
+    path: PathSource,
+    to: Member,
+    security: &Security,
+    timeout: Duration,
+) -> Option<Channel> {
     let tls = match security {
         Security::Insecure => None,
         Security::Mutual(tls) => Some(Tls {
@@ -71,19 +98,16 @@ pub fn node_channel(address: &str, to: Member, security: &Security, timeout: Dur
             node: Some(tls.clone()),
         }),
     };
-    dial(address, tls, timeout)
+    dial(path, tls, timeout)
 }
 
-fn dial(address: &str, tls: Option<Tls>, timeout: Duration) -> Option<Channel> {
-    let address = address.strip_prefix("http://").unwrap_or(address);
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-    endpoint.uri().port_u16()?;
-    let address = endpoint.uri().authority()?.as_str().to_owned();
-    let endpoint = endpoint
+fn dial(path: PathSource, tls: Option<Tls>, timeout: Duration) -> Option<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", path().address))
+        .ok()?
         .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
-    Some(endpoint.connect_with_connector_lazy(Dialler { address, tls, timeout, late: Arc::default() }))
+    Some(endpoint.connect_with_connector_lazy(Dialler { path, tls, timeout, late: Arc::default() }))
 }
 
 #[derive(Clone)]
@@ -96,17 +120,12 @@ struct Tls {
 
 #[derive(Clone)]
 struct Dialler {
-    address: String,
+    path: PathSource,
     tls: Option<Tls>,
     timeout: Duration,
     /// The time of the last connect timeout.
     late: Arc<Mutex<Option<Instant>>>,
 }
-
-/// TCP or TLS.
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 impl tower::Service<Uri> for Dialler {
     type Response = TokioIo<Box<dyn Stream>>;
@@ -118,30 +137,36 @@ impl tower::Service<Uri> for Dialler {
     }
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
-        let Self { address, tls, timeout, late } = self.clone();
+        let Self { path, tls, timeout, late } = self.clone();
+        let path = path();
         Box::pin(async move {
             let noted = || late.lock().unwrap_or_else(PoisonError::into_inner);
             let just_now = noted().is_some_and(|at| at.elapsed() < FAIL_FAST_WINDOW);
             if !just_now {
-                if let Ok(connected) = tokio::time::timeout(timeout, connect(&address, tls)).await {
-                    return connected.map(TokioIo::new);
+                match connect(&path, tls, timeout).await {
+                    Err(DialError::TimedOut(_)) => *noted() = Some(Instant::now()),
+                    connected => return connected.map(TokioIo::new),
                 }
-                *noted() = Some(Instant::now());
             }
+            let address = &path.address;
             Err(DialError::TimedOut(format!("connecting to {address}: no connection within {timeout:?}")))
         })
     }
 }
 
-async fn connect(address: &str, tls: Option<Tls>) -> Result<Box<dyn Stream>, DialError> {
-    let tcp = TcpStream::connect(address)
+async fn connect(
+    path: &Arc<Path>,
+    tls: Option<Tls>,
+    timeout: Duration,
+) -> Result<Box<dyn Stream>, DialError> {
+    let address = &path.address;
+    let stream = path
+        .connect(&path.route(), timeout, MAX_SILENCE)
         .await
-        .map_err(|error| DialError::Down(format!("connecting to {address}: {error}")))?;
-    // The connection also works without TCP_NODELAY.
-    let _ = tcp.set_nodelay(true);
-    let Some(Tls { config, name, node }) = tls else { return Ok(Box::new(tcp)) };
+        .map_err(|error| failure("connecting to", address, &error))?;
+    let Some(Tls { config, name, node }) = tls else { return Ok(stream) };
     let epoch = node.map(|node| node.epoch()).unwrap_or_default();
-    let stream = TlsConnector::from(config).connect(name, tcp).await;
+    let stream = path.handshake(timeout, TlsConnector::from(config).connect(name, stream)).await;
     Ok(Box::new(epoch.bind(stream.map_err(|error| tls_error(address, &error))?)))
 }
 
@@ -159,6 +184,11 @@ fn tls_error(address: &str, error: &io::Error) -> DialError {
         Some(rustls::Error::AlertReceived(alert)) if is_about_identity(*alert) => {
             DialError::Distrusted(format!("{address} does not accept this node's certificate ({alert:?})"))
         }
-        _ => DialError::Down(format!("TLS with {address}: {error}")),
+        _ => failure("TLS with", address, error),
     }
+}
+
+fn failure(step: &str, address: &str, error: &io::Error) -> DialError {
+    let text = format!("{step} {address}: {error}");
+    if error.kind() == io::ErrorKind::TimedOut { DialError::TimedOut(text) } else { DialError::Down(text) }
 }

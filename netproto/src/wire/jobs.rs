@@ -53,9 +53,10 @@ impl Client {
     /// All jobs.
     pub async fn list_jobs(&self) -> Result<Vec<Job>, ClientError> {
         let request = ListJobsRequest { group: 0 };
-        let reply =
-            self.jobs(request, |mut client, request| async move { client.list_jobs(request).await }).await?;
-        let mut jobs = reply.jobs;
+        let call = |to| async move {
+            JobsClient::new(to).max_decoding_message_size(MESSAGE_BYTES).list_jobs(request).await
+        };
+        let mut jobs = self.read(call).await?.into_inner().jobs;
         // A long list comes without the details of its largest jobs.
         for job in jobs.iter_mut().filter(|job| job.options.is_empty()) {
             match self.show_job(&job.name).await {
@@ -103,13 +104,14 @@ impl Client {
         lines: u32,
     ) -> Result<JobOnNodeReply, ClientError> {
         let request = JobOnNodeRequest { name: name.to_owned(), node, lines };
+        let limit = self.extend(NODE_TIMEOUT);
         let call = |mut client: JobsClient<Connection>, request| async move {
             let mut request = Request::new(request);
-            request.set_timeout(NODE_TIMEOUT);
+            request.set_timeout(limit);
             client.job_on_node(request).await
         };
         // Retrying a node that is down would not help.
-        match tokio::time::timeout(NODE_TIMEOUT, self.jobs(request, call)).await {
+        match tokio::time::timeout(limit, self.jobs(request, call)).await {
             Ok(reply) => reply,
             Err(_) => Err(ClientError::Refused(Status::unavailable(format!("node {node} does not answer")))),
         }

@@ -39,7 +39,7 @@ pub(super) async fn silence(members: &[Member], at: usize) {
         if !probes.any(std::future::ready).await {
             pending::<()>().await;
         }
-        sleep(GRACE).await;
+        sleep(crate::deadline::extend(GRACE, members[at].path.round_trip())).await;
     };
     // Boxed, because few calls get this far.
     let is_silent = Box::pin(async {
@@ -63,11 +63,15 @@ async fn answers(member: &Member) -> bool {
     }
     let (mut grpc, path) =
         (Grpc::new(member.connection.clone()), PathAndQuery::from_static("/grpc.health.v1.Health/Check"));
+    let asked = Instant::now();
     let answered = grpc.ready().await.is_ok()
         && match grpc.unary(Request::new(()), path, ProstCodec::<(), ()>::default()).await {
             Ok(_) => true,
             Err(status) => status.source().is_none(),
         };
+    if answered {
+        member.path.record_round_trip(asked.elapsed());
+    }
     *last = answered.then(Instant::now);
     answered
 }

@@ -16,7 +16,7 @@ use super::{
     liveness::LastProbe,
     v1::{StatusReply, StatusRequest, cluster_client::ClusterClient},
 };
-use crate::peer::pinned::Renewal;
+use crate::peer::{path::Path, pinned::Renewal};
 
 /// Interval between refreshes of the member list.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,6 +32,7 @@ const MAX_MEMBERS: usize = 64;
 pub(super) struct Member {
     pub(super) address: String,
     pub(super) connection: Connection,
+    pub(super) path: Arc<Path>,
     /// Whether the last connection attempt timed out, or the member was silent.
     pub(super) timed_out: Arc<AtomicBool>,
     pub(super) last_probe: Arc<LastProbe>,
@@ -141,12 +142,15 @@ impl Members {
 
 impl Shared {
     fn member(&self, address: &str) -> Result<Member, ClientError> {
-        let channel = dial::channel(address, self.access.tls(&self.renewal)?, self.connect)
-            .ok_or_else(|| ClientError::Address(address.to_owned()))?;
+        let malformed = || ClientError::Address(address.to_owned());
+        let path = dial::path_to(address).ok_or_else(malformed)?;
+        let channel = dial::channel(path.clone(), self.access.tls(&self.renewal)?, self.connect)
+            .ok_or_else(malformed)?;
         let connection = InterceptedService::new(channel, self.credentials.clone());
         Ok(Member {
             address: address.to_owned(),
             connection,
+            path,
             timed_out: Arc::default(),
             last_probe: Arc::default(),
         })

@@ -6,7 +6,7 @@ mod authority;
 mod client;
 mod cluster;
 mod deliveries;
-mod dial;
+pub(crate) mod dial;
 mod jobs;
 mod liveness;
 mod members;
@@ -21,7 +21,6 @@ mod session;
 mod snapshots;
 mod token;
 
-pub use crate::compat::wire::*;
 pub use access::{Access, CALLING_NODE, Credentials, NodeAccess};
 pub use client::{Client, ClientError, ClientOptions, Connection, LEADER};
 pub use deliveries::{Deliveries, DeliveryOptions};
@@ -32,6 +31,8 @@ pub use put_stream::PutStream;
 pub use registry::{Watch, WatchBatch};
 pub use session::{Lock, Session};
 pub use token::{Token, TokenError, TokenKind};
+
+pub use crate::compat::wire::*;
 
 /// `dolomedes.v1`, as generated from the proto files.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]

@@ -15,8 +15,8 @@ impl Client {
     /// # Errors
     /// See [`with_members`](Self::with_members).
     pub async fn placement(&self) -> Result<PlacementStatus, ClientError> {
-        self.with_meta(OnSilence::Wait, |channel| async move {
-            PlacementClient::new(channel).get_placement(GetPlacementRequest {}).await
+        self.read(|channel| async move {
+            Ok(PlacementClient::new(channel).get_placement(GetPlacementRequest {}).await?.into_inner())
         })
         .await
     }

@@ -102,7 +102,7 @@ impl Client {
         let note = &lost;
         let answer = self.queues(request, move |mut client, request| async move {
             let mut request = Request::new(request);
-            request.set_timeout(wait + Duration::from_secs(5));
+            request.set_timeout(wait + self.extend(Duration::from_secs(5)));
             let answer = client.claim(request).await;
             match answer {
                 Err(status) if may_have_happened(&status) => {

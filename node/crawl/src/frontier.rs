@@ -53,6 +53,8 @@ pub struct Shared {
     pub shard: Option<Arc<ShardOf>>,
     /// Present if the job shares the limits of its hosts with other jobs.
     pub hosts: Option<SharedHosts>,
+    /// The node's zone, for the records. Empty if it has none.
+    pub zone: Arc<str>,
 }
 
 /// The job that a shard belongs to.

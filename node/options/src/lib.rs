@@ -11,6 +11,7 @@ pub mod declaration;
 pub mod document;
 pub mod file;
 pub mod host_pattern;
+pub mod location;
 pub mod options;
 pub mod proxy;
 mod recrawl;

@@ -466,6 +466,12 @@ options! {
     /// Which jobs go first when more have work than a node runs at once, from 0 (last) to 9 (first) [default: 5]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     priority: Option<u32> [since 4, update 4],
+    /// Crawl only on nodes in one of these comma-separated zones (repeatable)
+    #[arg(long, value_name = "ZONE", help_heading = "Cluster")]
+    node_zone: Vec<String> [since 5],
+    /// Crawl only on nodes that have this label (repeatable; a node needs all of them)
+    #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster")]
+    node_label: Vec<String> [since 5],
     /// Do not share a host's delay, Retry-After and request limit with the cluster's other jobs and scrapes
     #[arg(long, help_heading = "Cluster")]
     politeness_per_job: bool [since 4, update 4;

@@ -33,7 +33,8 @@ pub const WAITING: &str = "dolomedes-waiting";
 pub const DEAD_LETTERS: u32 = 50;
 /// The longest wait for details. It ends before a client gives up.
 pub const MAX_TIMEOUT_MS: u32 = 10_000;
-const DEFAULT_TIMEOUT_MS: u32 = 5_000;
+/// The wait on a local network, unless the request names one.
+pub const DEFAULT_TIMEOUT_MS: u32 = 5_000;
 /// A node that has been silent for longer is not asked.
 const MAX_SILENCE_MS: u64 = 3_000;
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -9,10 +9,10 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use anyhow::Context as _;
 use clap::Args;
 use dolomedes_netproto::peer;
-use dolomedes_options::clock::Clock;
+use dolomedes_options::{clock::Clock, location};
 use dolomedes_raft::{
     cluster::{ClusterNode, ClusterOptions, SecretStore, VersionError, plan::PlanRules},
-    command::placement::{self, MAX_GROUPS, MAX_ZONE_BYTES},
+    command::placement::{self, MAX_GROUPS},
     group::{GroupOptions, GroupTimeouts},
 };
 use dolomedes_server::{
@@ -50,7 +50,7 @@ pub(super) struct NodeArgs {
     /// Data directory; an empty one bootstraps a new cluster unless --join is given
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Address to listen on; remembered across restarts
+    /// Address to listen on; remembered across restarts; a worker needs none
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
     /// Address that other nodes connect to, if different from --listen; remembered across restarts
@@ -74,9 +74,18 @@ pub(super) struct NodeArgs {
     /// Voters per group: 1, 3 or 5; remembered across restarts [default: 3, or the joined cluster's setting]
     #[arg(long, value_name = "N")]
     voters: Option<usize>,
-    /// The rack or availability zone of this node, for spread placement; the cluster remembers it, and '' clears it
-    #[arg(long, value_name = "NAME", value_parser = zone, conflicts_with = "worker")]
+    /// The rack or availability zone of this node, for spread placement and --node-zone; the cluster remembers it, and '' clears it
+    #[arg(long, value_name = "NAME", value_parser = zone)]
     zone: Option<String>,
+    /// A label that jobs can ask for with --node-label (repeatable); pass it at every start
+    #[arg(long, value_name = "KEY=VALUE", value_parser = location::label, value_delimiter = ',')]
+    label: Vec<String>,
+    /// Take no work while less disk space is free [default: a tenth of the disk, from 32MiB to 1GiB]
+    #[arg(long, value_name = "SIZE", value_parser = dolomedes_options::units::bytes)]
+    min_free_disk: Option<u64>,
+    /// Send at most this much per second for copies, exports and snapshots, such as 500KiB
+    #[arg(long, value_name = "SIZE", value_parser = transfer_rate)]
+    transfer_rate: Option<u64>,
     /// RocksDB block cache size [default: an eighth of the memory, at least 64MiB]
     #[arg(long, value_name = "SIZE", value_parser = cache_size)]
     cache_size: Option<usize>,
@@ -124,10 +133,12 @@ fn cache_size(text: &str) -> Result<usize, String> {
 }
 
 fn zone(text: &str) -> Result<String, String> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
-    let fits = text.len() <= MAX_ZONE_BYTES && text.bytes().all(allowed);
-    fits.then(|| text.to_owned())
-        .ok_or_else(|| format!("expected up to {MAX_ZONE_BYTES} letters, digits and the characters - _ . /"))
+    if text.is_empty() { Ok(String::new()) } else { location::name(text) }
+}
+
+fn transfer_rate(text: &str) -> Result<u64, String> {
+    let bytes = dolomedes_options::units::bytes(text.trim_end_matches("/s"))?;
+    if bytes < 32 << 10 { Err("expected at least 32KiB".to_owned()) } else { Ok(bytes) }
 }
 
 /// Records the node's zone, and says so if that has no effect yet.
@@ -137,7 +148,7 @@ async fn register_zone(node: Arc<ClusterNode>, zone: String) {
     {
         tracing::warn!("{error}");
     }
-    let is_named = !zone.is_empty();
+    let is_named = !zone.is_empty() && !node.paths().is_worker();
     match node.set_zone(zone).await {
         Ok(false) if is_named => {
             dolomedes_telemetry::notice!(
@@ -194,6 +205,9 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
     let mut policy = Policy::new(&args.job_policy).map_err(Usage)?;
     policy.browsers = dolomedes_crawl::config::browsers(&args.browser).map_err(Usage)?;
+    policy.zone.clone_from(&args.zone);
+    policy.labels.clone_from(&args.label);
+    policy.min_free_disk = args.min_free_disk;
     let place = args
         .snapshots
         .as_deref()
@@ -205,11 +219,6 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let mut startup =
         startup::Options { data_dir, listen, advertise, join, token, worker, insecure, groups, voters };
     let dir = worker::open_directory(&mut startup).await?;
-    if startup.worker && args.zone.is_some() {
-        return Err(
-            Usage(anyhow::anyhow!("this node is a worker, which holds no groups; omit --zone")).into()
-        );
-    }
     let StartupConfig { config, listener, start, security, authority, first_access } =
         prepare(&startup, &dir).await?;
     let clock = Clock::start();
@@ -239,10 +248,13 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let advertise = config.advertise.clone();
     let threads = args.raft_threads.map(usize::from);
     let node = Arc::new(ClusterNode::open_with_threads(dir, config, start, options, threads).await?);
+    if let Some(rate) = args.transfer_rate {
+        node.peers().cap_transfers(rate);
+    }
     policy.warn_if_open();
     let server = api::Api::new(node.clone(), clock, policy.clone(), security.clone(), authority)?;
     let snapshotter = Snapshotter::new(node.clone());
-    let monitor = Monitor::start(node.clone(), security.clone());
+    let monitor = Monitor::start(node.clone());
     let observers = dolomedes_server::observe::observe_node(&node, monitor.clone());
     let routes = server.routes(snapshotter.clone(), monitor.clone(), args.scaling.policy()?).await?;
     if let Some(http) = &http {

@@ -5,12 +5,12 @@ use dolomedes_netproto::wire::{
     v1::{self, problems_client::ProblemsClient},
 };
 use dolomedes_rpc::call;
+use futures_util::FutureExt as _;
 
 use super::optional;
 
 /// Empty if the node is too old to know, or after a warning.
-pub(super) async fn fetch(client: &Client) -> v1::ProblemReport {
+pub(super) fn fetch(client: &Client) -> impl Future<Output = v1::ProblemReport> {
     let call = |to| call!(to, ProblemsClient.list_problems(v1::ListProblemsRequest {}));
-    let report = optional::fetch("the sinks and snapshots", client.with_members(call)).await;
-    report.map(tonic::Response::into_inner).unwrap_or_default()
+    optional::start(client, "the sinks and snapshots", call).map(Option::unwrap_or_default)
 }

@@ -8,6 +8,7 @@ use dolomedes_netproto::{
     peer::{
         Member,
         identity::{Fingerprint, fingerprint_of},
+        monitor::local_address,
     },
     wire::{Access, Client, ClientOptions, NodeAccess, Token, TokenKind},
 };
@@ -148,15 +149,6 @@ fn local(dir: &Path) -> anyhow::Result<(String, Option<NodeAccess>)> {
     let member = Member { cluster: identity.cluster, node: identity.node_id };
     let access = if keys.are_there() { Some(keys.access(member)?) } else { None };
     Ok((local_address(&config.listen), access))
-}
-
-/// The address at which this machine reaches a server that is bound to `listen`.
-fn local_address(listen: &str) -> String {
-    match listen.rsplit_once(':') {
-        Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
-        Some(("[::]", port)) => format!("[::1]:{port}"),
-        _ => listen.to_owned(),
-    }
 }
 
 #[cfg(test)]

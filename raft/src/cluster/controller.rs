@@ -35,12 +35,19 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a round waits for a node whose heartbeats have stopped. Other nodes learn new leaders only after the round.
 const SILENT_NODE_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// Rounds between two looks at the links.
+const LINK_ROUNDS: u64 = 10;
+
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut every = crate::timer::interval(INTERVAL);
     let mut led = false;
     let (mut last_indexes, mut skippable) = (None, 0);
-    loop {
+    for round in 0.. {
         every.tick().await;
+        if round % LINK_ROUNDS == 0 {
+            let voters = local_group_states(&shared).into_values().flat_map(|group| group.voters).collect();
+            shared.findings().update(&shared, &voters);
+        }
         let leads = shared.leader(META) == Some(shared.number);
         if led && !leads {
             shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -78,7 +85,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = own_outside;
         let Some(meta) = shared.meta() else { return };
         let Some(placement) = idle_keys::read(meta, |state| state.placement()).await else { continue };
-        if let Some(step) = plan::plan(&states, &groups, &shared.options.plan, &placement).step {
+        let far = shared.findings().far();
+        if let Some(step) = plan::plan_near(&states, &groups, &shared.options.plan, &placement, &far).step {
             tracing::info!(?step, "changing a membership");
             if let Err(reason) = execute(&shared, step.clone()).await {
                 // The next round plans again.
@@ -100,16 +108,15 @@ impl ClusterNode {
         placement: &Placement,
     ) -> Plan {
         let shared = self.shared();
-        plan::plan(&states(shared, nodes, groups), groups, &shared.options.plan, placement)
+        let far = shared.findings().far();
+        plan::plan_near(&states(shared, nodes, groups), groups, &shared.options.plan, placement, &far)
     }
 }
 
 /// Whether all nodes respond, and all groups have a leader and no lag.
 fn is_stable(nodes: &BTreeMap<u64, NodeState>, groups: &BTreeMap<u32, GroupState>) -> bool {
-    let in_sync = |group: &GroupState| {
-        group.leader.is_some() && !group.changing && group.behind.values().all(|lag| *lag == 0)
-    };
-    nodes.values().all(|node| node.silent_ms < MAX_STABLE_SILENCE_MS) && groups.values().all(in_sync)
+    nodes.values().all(|node| node.silent_ms < MAX_STABLE_SILENCE_MS)
+        && groups.values().all(GroupState::is_in_sync)
 }
 
 /// The groups that did not include `node` in the last round.
@@ -141,6 +148,10 @@ pub(super) fn local_group_states(shared: &Shared) -> BTreeMap<u32, GroupState> {
 }
 
 impl GroupState {
+    pub(super) fn is_in_sync(&self) -> bool {
+        self.leader.is_some() && !self.changing && self.behind.values().all(|lag| *lag == 0)
+    }
+
     /// The group as the replica on node `own` sees it.
     pub fn of(metrics: GroupMetrics, own: u64) -> Self {
         let last = metrics.last.unwrap_or(0);
@@ -228,6 +239,7 @@ fn states(
         nodes.iter().map(|node| (node.node, &*node.address)),
         &shared.options.plan,
     );
+    shared.findings().exclude_unreachable(shared, &mut states, groups);
     // A group member without a node record must be removed.
     for voter in groups.values().flat_map(|group| group.voters.iter().chain(&group.learners)) {
         states.entry(*voter).or_insert(NodeState { silent_ms: u64::MAX, wish: DesiredState::Leave });
@@ -260,7 +272,7 @@ pub(super) async fn execute_locally(shared: &Shared, step: Step) -> Result<(), S
         let answer = heartbeat::ask_within(shared, to, NodeRequest::GroupStates, LIVENESS_TIMEOUT).await;
         answer.map_err(|error| format!("node {to} cannot lead now: {error}"))?;
     }
-    let executed = tokio::time::timeout(STEP_TIMEOUT, step.execute(group)).await;
+    let executed = tokio::time::timeout(group.extend(STEP_TIMEOUT), step.execute(group)).await;
     executed
         .map_err(|_| format!("group {number} did not commit the step in time"))?
         .map_err(|error| error.to_string())

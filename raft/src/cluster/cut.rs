@@ -225,7 +225,7 @@ impl ClusterNode {
             let group = self.group(*number).ok_or("the node is stopping")?;
             let mut status = group.watch();
             let applied = status.wait_for(|status| status.applied >= Some(hold.applied));
-            let applied = timeout(MAX_BARRIER_DURATION, applied).await;
+            let applied = timeout(group.extend(MAX_BARRIER_DURATION), applied).await;
             if !matches!(applied, Ok(Ok(_))) {
                 return Err(CutError::Behind(format!(
                     "node {} is behind in group {number}; try again once it has caught up",

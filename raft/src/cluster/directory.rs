@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_netproto::peer::PeerClient;
+use dolomedes_netproto::{deadline, peer::PeerClient};
 use dolomedes_storage::{
     Error, Result,
     codec::{DecodeError, Decoder, Encoder},
@@ -72,7 +72,9 @@ impl Directory {
 
     pub(super) fn is_isolated(&self) -> bool {
         let contact = *self.contact.lock().unwrap_or_else(PoisonError::into_inner);
-        contact.is_none_or(|contact| contact.elapsed() > ISOLATION)
+        contact.is_none_or(|contact| {
+            contact.elapsed() > deadline::extend(ISOLATION, self.peers.longest_round_trip())
+        })
     }
 
     /// Changes the book. Connections to a node that has moved or left are closed.

@@ -81,7 +81,8 @@ fn missed_members(shared: &Shared, isolated: bool) -> Vec<String> {
     if !isolated && shared.leader(META) != Some(shared.number) {
         return Vec::new();
     }
-    let is_missed = |node: u64| node != shared.number && (isolated || shared.silent(node) > ISOLATION);
+    let limit = shared.extend(ISOLATION);
+    let is_missed = |node: u64| node != shared.number && (isolated || shared.silent(node) > limit);
     let members = shared.directory.addresses().into_iter().filter(|(node, _)| is_missed(*node));
     members.map(|(_, address)| address).filter(|address| *address != shared.config.advertise).collect()
 }

@@ -17,7 +17,9 @@ use super::{
     node::{META, Shared},
     node_config::NodeConfig,
     rejection::Rejection,
-    secret, upgrade,
+    secret,
+    summary::{self, Summary},
+    upgrade,
     wire::{self, NodeRequest, NodeResponse},
 };
 use crate::{
@@ -99,6 +101,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let (leader, hinted) = (shared.leader(META), hint.take());
         if leader == Some(shared.number) {
             shared.directory.note_contact();
+            shared.on_summary(shared.number, Summary::of(&shared));
             shared.draining.store(shared.is_to_drain(shared.number), Relaxed);
             continue;
         }
@@ -107,7 +110,10 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let next = || members.get(turn % members.len().max(1)).copied();
         let Some(to) = hinted.or(leader.filter(|_| !doubted)).or_else(next) else { continue };
         match ask(&shared, to, shared.heartbeat()).await {
-            Ok(NodeResponse::Known { leader, nodes, leaders: all, outside, draining }) => {
+            Ok(NodeResponse::Known { leader, nodes, leaders: all, outside, draining, summary }) => {
+                if let Some(summary) = summary {
+                    shared.on_summary(to, summary);
+                }
                 doubted = nodes.is_empty();
                 {
                     let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
@@ -300,6 +306,8 @@ pub(super) async fn answer(
             }
             let leader = shared.leader(META);
             let leads = leader == Some(shared.number);
+            let summary =
+                (leads && crate::version::supported(&version) >= summary::SINCE).then(|| Summary::of(shared));
             let nodes = if leads { shared.directory.addresses() } else { BTreeMap::new() };
             if leads && !nodes.contains_key(&from) {
                 return Err(format!("node {from} is not known to the cluster"));
@@ -314,7 +322,7 @@ pub(super) async fn answer(
             };
             let outside = if leads { controller::outside(shared, from) } else { BTreeSet::new() };
             let draining = leads && shared.is_to_drain(from);
-            Ok(NodeResponse::Known { leader, nodes, leaders, outside, draining })
+            Ok(NodeResponse::Known { leader, nodes, leaders, outside, draining, summary })
         }
         // This request is also the liveness check before a leadership transfer.
         NodeRequest::GroupStates if shared.closing.load(Relaxed) => Err("it is stopping".to_owned()),

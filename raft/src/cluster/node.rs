@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use dolomedes_netproto::peer::{
     Handler, Lane, Member, Membership, NodeNumber, PeerClient, PeerService, PeerStream, Pending, Security,
-    service,
+    monitor::PathMonitor, service,
 };
 use dolomedes_storage::{
     Error, Result,
@@ -36,11 +36,12 @@ use super::{
     directory::Directory,
     groups::Groups,
     heartbeat::{self, Heartbeats},
+    links::Findings,
     node_config::NodeConfig,
     plan::{GroupState, PlanRules, Step},
     rejection::Rejection,
     secret::SecretStore,
-    view, wire,
+    summary, view, wire,
 };
 use crate::{
     command::{DesiredState, Incarnation, TokenHash, shards},
@@ -135,6 +136,9 @@ pub(super) struct Shared {
     pub(super) cluster: u128,
     pub(super) groups: Groups,
     pub(super) peers: PeerClient,
+    pub(super) paths: Arc<PathMonitor>,
+    pub(super) findings: Mutex<Findings>,
+    pub(super) summary: Mutex<Option<summary::Received>>,
     pub(super) options: ClusterOptions,
     pub(super) heartbeats: Heartbeats,
     pub(super) arbiter: std::sync::OnceLock<super::arbiter::Handler>,
@@ -384,7 +388,8 @@ impl ClusterNode {
         }
         let handing: Vec<_> = self.shared.groups.values().map(|group| group.hand_over()).collect();
         // Without a caught-up successor, the node just stops and the others hold an election.
-        let _ = tokio::time::timeout(HAND_OVER_TIMEOUT, futures_util::future::join_all(handing)).await;
+        let _ = tokio::time::timeout(self.extend(HAND_OVER_TIMEOUT), futures_util::future::join_all(handing))
+            .await;
         let mut closed = Ok(());
         for group in self.shared.groups.values() {
             closed = closed.and(group.shutdown().await);
@@ -526,6 +531,9 @@ impl Handler for PeerHandler {
         lane: Lane,
         request: Bytes,
     ) -> Pending<std::result::Result<Bytes, String>> {
+        if PathMonitor::handles(&request) {
+            return Box::pin(std::future::ready(Ok(self.shared.paths.answer(from))));
+        }
         if request.first() != Some(&wire::TAG) {
             return self.groups.call(from, lane, request);
         }
@@ -542,6 +550,9 @@ impl Handler for PeerHandler {
         opening: Bytes,
         stream: PeerStream,
     ) -> std::result::Result<(), String> {
+        if PathMonitor::handles(&opening) {
+            return self.shared.paths.accept(from, &opening, stream);
+        }
         if opening == view::OPENING {
             return view::serve(&self.shared, stream);
         }

@@ -31,6 +31,15 @@ impl ClusterNode {
         self.shared().spread.load(Relaxed)
     }
 
+    /// The zone that the cluster remembers for this node, which is empty if it has none. `None` without a leader.
+    #[doc(hidden)]
+    pub async fn stored_zone(&self) -> Option<String> {
+        if self.cluster_version() < SINCE {
+            return Some(String::new());
+        }
+        Some(read(self.shared()).await?.zones.remove(&self.number()).unwrap_or_default())
+    }
+
     /// Records this node's zone, or none if it is empty. Waits for cluster version 3 and for a leader. Returns whether the
     /// cluster takes zones into account.
     ///

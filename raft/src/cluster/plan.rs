@@ -10,6 +10,7 @@ mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) use self::leaders::far_nodes;
 pub use self::spread::majority_zone;
 use super::META;
 use crate::command::{DesiredState, placement::Placement};
@@ -137,6 +138,8 @@ pub struct Plan {
 struct Nodes<'a> {
     states: &'a BTreeMap<u64, NodeState>,
     rules: &'a PlanRules,
+    /// See [`far_nodes`].
+    far: &'a BTreeSet<u64>,
 }
 
 impl Nodes<'_> {
@@ -182,7 +185,18 @@ pub fn plan(
     rules: &PlanRules,
     placement: &Placement,
 ) -> Plan {
-    let nodes = Nodes { states: nodes, rules };
+    plan_near(nodes, groups, rules, placement, &BTreeSet::new())
+}
+
+/// As [`plan`], and keeps leaderships away from the `far` nodes.
+pub(super) fn plan_near(
+    nodes: &BTreeMap<u64, NodeState>,
+    groups: &BTreeMap<u32, GroupState>,
+    rules: &PlanRules,
+    placement: &Placement,
+    far: &BTreeSet<u64>,
+) -> Plan {
+    let nodes = Nodes { states: nodes, rules, far };
     let mut plan =
         if placement.spread { spread::plan(nodes, groups, &placement.zones) } else { fixed(nodes, groups) };
     if let Some((group, _)) = with_leaders(groups).find(|(_, state)| state.joint) {
@@ -230,7 +244,7 @@ pub(super) fn give_up_displaced<'a>(
 /// The desired voters: the `present` ones that are up or may return, then the spares with the lowest `cost`. That gets the
 /// voters chosen so far, their final number and a spare.
 fn wanted_voters<C: Ord>(
-    Nodes { states: nodes, rules }: Nodes<'_>,
+    Nodes { states: nodes, rules, .. }: Nodes<'_>,
     present: &BTreeSet<u64>,
     cost: impl Fn(&[u64], usize, u64) -> C,
 ) -> BTreeSet<u64> {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes_netproto::peer::PeerError;
+use dolomedes_netproto::peer::{PeerError, Transport as _};
 use futures_util::FutureExt as _;
 
 use super::{
@@ -172,6 +172,10 @@ impl ClusterNode {
 }
 
 impl crate::shards::Groups for ClusterNode {
+    fn timeout(&self, local: Duration) -> Duration {
+        self.extend(local)
+    }
+
     async fn apply(&self, group: u32, name: &str, head: QueueId, action: Action) -> Option<Reply> {
         self.submit(group, action.to_command(name, head)).boxed().await.ok()
     }
@@ -203,7 +207,7 @@ impl Shared {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         }
-        let patience = self.options.group.times.election_max * 5 / 4;
+        let patience = self.options.group.times.election_max * 5 / 4 + self.peers.round_trip(leader);
         tokio::time::sleep(patience.saturating_sub(replica.leader_silence(leader).unwrap_or_default())).await;
     }
 

@@ -6,7 +6,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use dolomedes_netproto::peer::{PeerStream, Transport as _};
+use dolomedes_netproto::{
+    deadline::sending_time,
+    peer::{PeerStream, Transport as _},
+};
 use dolomedes_storage::engine::Engine;
 use prost::Message as _;
 use tokio::{sync::mpsc, time::timeout};
@@ -63,7 +66,7 @@ impl View {
     pub(super) async fn open(shared: &Shared, node: u64) -> Result<Self, String> {
         let link = if node == shared.number { local(shared)? } else { remote(shared, node).await? };
         let mut view = Self { node, positions: BTreeMap::new(), link };
-        view.positions = view.next_frame(OPEN_TIMEOUT).await?.positions;
+        view.positions = view.next_frame(shared.extend(OPEN_TIMEOUT)).await?.positions;
         Ok(view)
     }
 
@@ -76,7 +79,8 @@ impl View {
     pub(super) async fn next_chunk(&mut self, group: u32) -> Result<Option<Bytes>, String> {
         // If the view has ended, no frame follows.
         let _ = self.link.requests.send(group).await;
-        Ok(Some(self.next_frame(CHUNK_TIMEOUT).await?.chunk).filter(|chunk| !chunk.is_empty()))
+        Ok(Some(self.next_frame(CHUNK_TIMEOUT + sending_time(chunks::CHUNK_BYTES)).await?.chunk)
+            .filter(|chunk| !chunk.is_empty()))
     }
 
     async fn next_frame(&mut self, patience: Duration) -> Result<Frame, String> {
@@ -152,15 +156,16 @@ pub(super) fn serve(shared: &Shared, mut stream: PeerStream) -> Result<(), Strin
     let turn =
         shared.views.clone().try_acquire_owned().map_err(|_| "it is already sending other snapshots")?;
     let mut link = local(shared)?;
+    let peers = shared.peers.clone();
     tokio::spawn(async move {
         let _turn = turn;
-        while let Some(frame) = link.frames.recv().await
-            && stream.sender.send(frame.encode_to_vec().into()).await.is_ok()
-            && let Some(Ok(request)) = stream.frames.recv().await
-            && let Ok(group) = u32::decode(request)
-        {
-            let _ = link.requests.send(group).await;
+        while let Some(frame) = link.frames.recv().await {
+            peers.pace(frame.chunk.len()).await;
+            stream.sender.send(frame.encode_to_vec().into()).await.ok()?;
+            let request = stream.frames.recv().await?.ok()?;
+            link.requests.send(u32::decode(request).ok()?).await.ok()?;
         }
+        Some(())
     });
     Ok(())
 }

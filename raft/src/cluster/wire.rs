@@ -11,6 +11,7 @@ use super::{
     forwarded::{self, ForwardedRequest, ForwardedResponse},
     plan::{GroupState, Step},
     secret::Secret,
+    summary::Summary,
     upgrade::MemberVersions,
 };
 use crate::{command::Incarnation, group::SubmitError};
@@ -69,6 +70,8 @@ pub(super) enum NodeResponse {
         outside: BTreeSet<u32>,
         /// Whether the receiver is draining.
         draining: bool,
+        /// Only for a receiver that supports cluster version 5.
+        summary: Option<Summary>,
     },
     /// The groups that the receiver leads.
     GroupStates(BTreeMap<u32, GroupState>),
@@ -139,8 +142,11 @@ pub(super) fn encode_response(answer: &NodeResponse) -> Bytes {
     let mut to = Encoder::versioned(TAG);
     to.u8(VERSION);
     match answer {
-        NodeResponse::Known { leader, nodes, leaders, outside, draining } => {
-            to.u8(1);
+        NodeResponse::Known { leader, nodes, leaders, outside, draining, summary } => {
+            match summary {
+                None => to.u8(1),
+                Some(summary) => to.u8(9).bytes(&summary.encode_to_vec()),
+            };
             to.option(*leader, |to, leader| {
                 to.uint(leader);
             });
@@ -192,7 +198,11 @@ pub(super) fn encode_response(answer: &NodeResponse) -> Bytes {
 pub(super) fn decode_response(bytes: &[u8]) -> Result<NodeResponse, DecodeError> {
     let mut from = begin("a node response", bytes)?;
     let answer = match from.u8()? {
-        1 => {
+        kind @ (1 | 9) => {
+            let mut summary = None;
+            if kind == 9 {
+                summary = Some(Summary::decode(from.bytes()?).map_err(|_| from.error("malformed summary"))?);
+            }
             let leader = from.option(|from| from.uint())?;
             let nodes = from.list(|from| Ok((from.uint()?, from.str()?.to_owned())))?;
             let leaders = from.list(|from| Ok((from.uint32()?, from.uint()?)))?;
@@ -202,6 +212,7 @@ pub(super) fn decode_response(bytes: &[u8]) -> Result<NodeResponse, DecodeError>
                 leaders: leaders.into_iter().collect(),
                 outside: from.list(|from| from.uint32())?.into_iter().collect(),
                 draining: from.bool()?,
+                summary,
             }
         }
         2 => {
@@ -372,7 +383,7 @@ mod tests {
             let by_node = leaders.iter().map(|(version, node)| (*node, *version)).collect();
             let versions = NodeResponse::Versions(MemberVersions { by_node });
             let outside = leaders.keys().copied().skip(1).collect();
-            let known = NodeResponse::Known { leader, nodes, leaders, outside, draining: leader.is_some() };
+            let known = NodeResponse::Known { leader, nodes, leaders, outside, draining: leader.is_some(), summary: leader.map(|_| Summary::default()) };
             for answer in [known, NodeResponse::GroupStates(groups), NodeResponse::Executed, secret, versions, NodeResponse::Addresses(book)] {
                 prop_assert_eq!(&decode_response(&encode_response(&answer)).unwrap(), &answer);
             }

@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{Group, SubmitError, runtime::blocking, snapshot::read_position};
 
-/// Maximum duration of a barrier, counted from the first delayed command.
+/// Maximum duration of a barrier on a local network, counted from the first delayed command.
 pub const MAX_BARRIER_DURATION: Duration = Duration::from_secs(2);
 
 /// Each entry in flight holds a read lock, and a barrier holds the write lock. A waiting writer blocks new readers.
@@ -44,7 +44,8 @@ impl Group {
     /// # Errors
     /// If this node does not lead, or the commands in flight take too long.
     pub async fn set_barrier(&self) -> Result<WriteBarrier, SubmitError> {
-        let until = Instant::now() + MAX_BARRIER_DURATION;
+        // A cut makes several calls in a row meanwhile.
+        let until = Instant::now() + MAX_BARRIER_DURATION + 3 * self.extend(Duration::ZERO);
         let barrier = self.inner.queue.barrier().write_owned();
         let closed = timeout_at(until, barrier).await.map_err(|_| SubmitError::Overloaded)?;
         timeout_at(until, self.linearizable()).await.map_err(|_| SubmitError::Overloaded)??;

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use dolomedes_netproto::{deadline, peer::Transport};
 use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver as _};
 use tokio::time::Instant;
 
@@ -23,6 +24,10 @@ const TRIGGER_TIME: Duration = Duration::from_millis(10);
 pub(super) struct Contact {
     /// Time between two heartbeats of a leader that is in contact.
     period: Duration,
+    /// An answer that takes longer comes too late to keep the lease, even if the distance is not measured yet.
+    pub(super) heartbeat_timeout: Duration,
+    /// To the farthest voter.
+    round_trip: Mutex<Duration>,
     /// When the newest append or heartbeat that was accepted had arrived, and the commit index that it carried.
     heard: Mutex<Option<(Instant, Option<u64>)>>,
     /// The last two leaders whose appends were accepted, and when. The newer one is first.
@@ -38,7 +43,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Contact {
     pub(super) fn new(timeouts: GroupTimeouts) -> Self {
         let period = (timeouts.heartbeat * 2).min(timeouts.election_max / 4).max(Duration::from_millis(1));
-        Self { period, heard: Mutex::default(), leaders: Mutex::default(), triggered: Mutex::default() }
+        Self {
+            period,
+            heartbeat_timeout: timeouts.election_max / 2,
+            round_trip: Mutex::default(),
+            heard: Mutex::default(),
+            leaders: Mutex::default(),
+            triggered: Mutex::default(),
+        }
     }
 
     /// For an append or heartbeat that was accepted.
@@ -52,6 +64,10 @@ impl Contact {
             leaders[1] = leaders[0];
         }
         leaders[0] = Some((leader, Instant::now()));
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        *lock(&self.round_trip)
     }
 
     pub(super) fn is_periodic_heartbeat(&self) -> bool {
@@ -83,19 +99,27 @@ impl Contact {
     fn fresh_index(&self, metrics: &RaftMetrics<Types>) -> Option<u64> {
         // Before its first commit, a leader does not know what is committed.
         let applied = metrics.last_applied.filter(|id| id.leader_id.term == metrics.current_term)?.index;
+        // A follower has one heartbeat in flight, so the last one that it has answered was sent up to two round trips ago.
+        let in_flight = 2 * self.round_trip().min(self.heartbeat_timeout);
+        let is_recent = |age: Duration| self.is_recent(age.saturating_sub(in_flight));
         let is_fresh = if metrics.state == ServerState::Leader {
-            let has_quorum =
-                metrics.last_quorum_acked.as_ref().is_some_and(|at| self.is_recent(at.elapsed()));
+            let has_quorum = metrics.last_quorum_acked.as_ref().is_some_and(|at| is_recent(at.elapsed()));
             has_quorum || self.is_complete(metrics)
         } else {
-            self.is_complete(metrics)
-                && lock(&self.heard).is_some_and(|(_, committed)| committed <= Some(applied))
+            metrics.current_leader.is_some()
+                && lock(&self.heard)
+                    .is_some_and(|(at, committed)| is_recent(at.elapsed()) && committed <= Some(applied))
         };
         is_fresh.then_some(applied)
     }
 }
 
 impl Group {
+    /// The timeout for work with the other voters that may take `local` on a local network.
+    pub(crate) fn extend(&self, local: Duration) -> Duration {
+        deadline::extend(local, self.inner.endpoint.contact.round_trip())
+    }
+
     /// The time since this replica accepted an append or heartbeat from `leader`, if that is one of the last two.
     pub(crate) fn leader_silence(&self, leader: u64) -> Option<Duration> {
         let leaders = *lock(&self.inner.endpoint.contact.leaders);
@@ -124,7 +148,12 @@ impl Group {
 }
 
 /// Switches the ticks off and on until the group stops.
-pub(super) async fn run(raft: Consensus, contact: Arc<Contact>, switch: LeadershipSwitch) {
+pub(super) async fn run(
+    raft: Consensus,
+    contact: Arc<Contact>,
+    switch: LeadershipSwitch,
+    transport: Arc<dyn Transport>,
+) {
     let metrics = raft.metrics();
     let mut is_suspended = false;
     loop {
@@ -132,7 +161,11 @@ pub(super) async fn run(raft: Consensus, contact: Arc<Contact>, switch: Leadersh
         let was_suspended = is_suspended;
         let (leads, votes) = {
             let metrics = metrics.borrow_watched();
-            is_suspended = contact.is_complete(&metrics);
+            let voters = metrics.membership_config.membership().voter_ids();
+            let round_trip = voters.map(|voter| transport.round_trip(voter)).max().unwrap_or_default();
+            *lock(&contact.round_trip) = round_trip;
+            // A heartbeat that waits for a slow answer is replaced at each tick, and so it extends the lease further.
+            is_suspended = contact.is_complete(&metrics) && round_trip < contact.period;
             (metrics.state == ServerState::Leader, may_campaign(&metrics))
         };
         raft.runtime_config().tick(!is_suspended && (leads || votes));

@@ -1,4 +1,4 @@
-//! Gives an election the time that its disks need.
+//! Gives an election the time that its disks need, and counts the recent ones.
 //!
 //! A vote takes one sync on the candidate and one on the voter, but openraft's timeouts are fixed. On slow disks each node
 //! would start the next election before the last could end. So a node takes no part in pre-votes, with which every
@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
+use openraft::raft::VoteRequest;
 use tokio::time::Instant;
+
+use super::{Group, types::Types};
 
 /// How long a voter may take to answer. It waits for a running sync and then its own, each of up to the three seconds that
 /// count as a stall.
@@ -18,11 +21,16 @@ pub(super) const VOTE_TIMEOUT: Duration = Duration::from_secs(7);
 pub(super) const IN_PROGRESS: &str = "an election is in progress";
 /// The wait for the result, in multiples of this node's own sync.
 const WAIT_FACTOR: u32 = 3;
+/// How long an election is remembered.
+const HISTORY: Duration = Duration::from_secs(300);
+/// Requests for votes within this time are rounds of one election.
+const ONE_ELECTION: Duration = Duration::from_secs(3);
 
 /// Whether a replica waits for the result of an election. Clones share the state.
 #[derive(Clone, Default)]
 pub(super) struct Election {
     waits_until: Arc<Mutex<Option<Instant>>>,
+    history: Arc<Mutex<Vec<Instant>>>,
 }
 
 impl Election {
@@ -45,7 +53,29 @@ impl Election {
         *self.waits_until() = None;
     }
 
+    /// Counts an election that a timeout has started.
+    pub(super) fn on_vote_request(&self, request: &VoteRequest<Types>) {
+        let mut history = self.history();
+        if !request.leadership_transfer && history.last().is_none_or(|last| last.elapsed() > ONE_ELECTION) {
+            history.push(Instant::now());
+        }
+    }
+
+    fn history(&self) -> MutexGuard<'_, Vec<Instant>> {
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        history.retain(|at| at.elapsed() < HISTORY);
+        history
+    }
+
     fn waits_until(&self) -> MutexGuard<'_, Option<Instant>> {
         self.waits_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Group {
+    /// How often this replica has seen a silent leader replaced in the last five minutes.
+    #[doc(hidden)]
+    pub fn recent_elections(&self) -> usize {
+        self.inner.endpoint.election.history().len()
     }
 }

@@ -140,7 +140,7 @@ impl Group {
         if !metrics.voters.contains(&to) {
             return Err(ChangeError::Refused { detail: format!("node {to} does not vote") });
         }
-        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+        let deadline = Instant::now() + self.extend(HAND_OVER_TIMEOUT);
         // The status follows the metrics with a lag, so it may still be from before this node's election.
         let mut status = self.watch();
         let close = || {
@@ -180,7 +180,7 @@ impl Group {
         if !metrics.leads {
             return Ok(());
         }
-        let alive = |age: Option<Duration>| age.is_some_and(|age| age <= ALIVE);
+        let alive = |age: Option<Duration>| age.is_some_and(|age| age <= self.extend(ALIVE));
         let best = metrics
             .followers
             .iter()

@@ -51,7 +51,7 @@ use dolomedes_storage::{
 };
 use futures_util::future::BoxFuture;
 use openraft::{
-    EmptyNode, ReadPolicy, ServerState,
+    EmptyNode, LinearizerOption, ReadPolicy, ServerState,
     async_runtime::watch::WatchReceiver,
     errors::{InitializeError, RaftError},
 };
@@ -167,6 +167,7 @@ pub struct Group {
 }
 
 struct Inner {
+    lease: Duration,
     raft: Consensus,
     shared: Arc<Shared>,
     log: LogStore,
@@ -286,11 +287,16 @@ impl Group {
             let mut stopped = stopped;
             let _ = stopped.wait_for(|stopping| *stopping).await;
         }));
-        let idling =
-            tokio::spawn(self::contact::run(raft.clone(), contact.clone(), leadership_switch.clone()));
+        let idling = tokio::spawn(self::contact::run(
+            raft.clone(),
+            contact.clone(),
+            leadership_switch.clone(),
+            transport.clone(),
+        ));
         let purging = tokio::spawn(discard::purge_on_refusal(raft.clone(), refused_entries));
         let watching = tokio::spawn(progress.clone().watch(raft.clone(), group));
         let inner = Inner {
+            lease: times.election_max,
             endpoint: Arc::new(Endpoint::new(peers, raft.clone(), snapshots, leadership_switch.clone())),
             transport,
             leader,
@@ -379,8 +385,10 @@ impl Group {
 
     fn spawn_read_index(&self) -> JoinHandle<Result<(), SubmitError>> {
         let raft = self.inner.raft.clone();
+        let read_index =
+            LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(self.extend(self.inner.lease));
         self.inner.runtime.spawn(async move {
-            match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
+            match raft.ensure_linearizable(read_index).await {
                 Ok(_) => Ok(()),
                 Err(error @ RaftError::APIError(_)) => {
                     let leader = error.forward_to_leader().and_then(|forward| forward.leader_id);

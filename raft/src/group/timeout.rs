@@ -1,7 +1,7 @@
 //! The timeouts that openraft puts around our RPCs, which an RPC with a deadline of its own can waive.
 //!
-//! openraft limits a vote to the minimum election timeout and has no setting for it. Raising that timeout would slow every
-//! failover.
+//! openraft limits a heartbeat to its interval and a vote to the minimum election timeout, whatever the distance. Raising those
+//! would slow every failover.
 
 use std::{
     cell::Cell,

@@ -39,11 +39,14 @@ pub async fn keep_coordinating(groups: &impl Groups, group: u32, name: &str, cha
 }
 
 async fn is_applied(groups: &impl Groups, group: u32, name: String, head: QueueId, action: Action) -> bool {
-    timeout(TIMEOUT, groups.apply(group, &name, head, action)).await == Ok(Some(Reply::Done))
+    timeout(groups.timeout(TIMEOUT), groups.apply(group, &name, head, action)).await == Ok(Some(Reply::Done))
 }
 
 async fn read_head(groups: &impl Groups, group: u32, name: &str, with_spec: bool) -> Option<HeadReport> {
-    timeout(TIMEOUT, groups.report(group, Query { with_spec, ..Query::of(name) })).await.ok()??.head
+    timeout(groups.timeout(TIMEOUT), groups.report(group, Query { with_spec, ..Query::of(name) }))
+        .await
+        .ok()??
+        .head
 }
 
 /// Runs a round for the head `name` in `group`. Returns whether every shard that answers had the current settings already,
@@ -74,8 +77,11 @@ async fn round(groups: &impl Groups, group: u32, name: &str, reads: Reads) -> Op
             entry.summary = summary;
             return;
         }
-        let report =
-            timeout(TIMEOUT, groups.report(entry.group, Query::of(shard_name(name, entry.group)))).await;
+        let report = timeout(
+            groups.timeout(TIMEOUT),
+            groups.report(entry.group, Query::of(shard_name(name, entry.group))),
+        )
+        .await;
         let report = report.ok().flatten();
         entry.is_unavailable = report.is_none();
         if let Some(report) = report {
@@ -135,7 +141,8 @@ async fn recent_summaries(
     }
     let reads = head.ledger.iter().map(|entry| async move {
         let query = Query::of(shard_name(name, entry.group));
-        let summary = timeout(TIMEOUT, groups.recent_report(entry.group, query)).await.ok()??.shard?;
+        let summary =
+            timeout(groups.timeout(TIMEOUT), groups.recent_report(entry.group, query)).await.ok()??.shard?;
         let is_current = summary.head == id && summary.revision == head.revision;
         (is_current && summary.changes >= entry.summary.changes && !entry.is_unavailable).then_some(summary)
     });

@@ -6,7 +6,7 @@ mod budget;
 mod coordinator;
 mod forwarder;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 pub use self::{
     coordinator::{coordinate, keep_coordinating},
@@ -22,6 +22,11 @@ use crate::{
 
 /// Access to the groups. Each call may fail, and a command that has failed may still be applied.
 pub trait Groups: Sync {
+    /// The timeout for a call that may take `local` on a local network.
+    fn timeout(&self, local: Duration) -> Duration {
+        local
+    }
+
     /// Submits an action for the queue `name` of the head with the id `head` to the leader of `group`.
     fn apply(
         &self,

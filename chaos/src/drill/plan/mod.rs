@@ -8,7 +8,7 @@ mod validate;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-pub(super) use step::{BroadCrawl, Corruption, Expected, Selector, Step, Storm, StormKind};
+pub(super) use step::{BroadCrawl, Corruption, Expected, Link, Selector, Step, Storm, StormKind};
 
 use super::external::ExternalCluster;
 
@@ -47,6 +47,7 @@ const BUILT_IN: &[(&str, &str)] = plans![
     "bridge",
     "flapping",
     "bad-links",
+    "wide-area",
     "two-incidents",
     "no-descriptors",
     "broad-crawl",

@@ -37,8 +37,17 @@ impl Plan {
     /// Whether traffic must go through relays.
     pub(in crate::drill) fn breaks_links(&self) -> bool {
         any(&self.steps, &|step| {
-            use Step::{Cut, CutWay, FlipBytes, ResetLinks, SlowLinks};
-            matches!(step, Cut(_) | CutWay(_) | SlowLinks(_) | ResetLinks(()) | FlipBytes(_))
+            use Step::{Cut, CutWay, FlipBytes, JoinBehindNat, ResetLinks, SlowLinks, Uplink};
+            matches!(
+                step,
+                Cut(_)
+                    | CutWay(_)
+                    | SlowLinks(_)
+                    | ResetLinks(())
+                    | FlipBytes(_)
+                    | Uplink(_)
+                    | JoinBehindNat(())
+            )
         })
     }
 }
@@ -52,7 +61,7 @@ fn hooks(steps: &[Step]) -> Option<BTreeSet<Hook>> {
     for step in steps {
         needed.extend(hooks(step.inner())?);
         let hooks: &[Hook] = match step {
-            Expect(Expected::Snapshot | Expected::OldClient) => return None,
+            Expect(Expected::Snapshot | Expected::Pages | Expected::OldClient) => return None,
             Call(_) | Wait(_) | Expect(_) | Repeat(_) | Flood(_) | Storm(_) | LateConsumers(_) | Heal(()) => {
                 &[]
             }

@@ -65,6 +65,12 @@ pub(in crate::drill) enum Step {
     CutWay([Selector; 2]),
     /// Adds this latency to each chunk of traffic.
     SlowLinks(Time),
+    /// Gives nodes a slow link of their own. It stays until the plan changes it.
+    Uplink(Link),
+    /// Expects no election for this long.
+    Steady(Time),
+    /// Adds a worker that can only dial out, which `it` then refers to.
+    JoinBehindNat(()),
     /// Resets all connections.
     ResetLinks(()),
     /// Corrupts one byte in each of the next N chunks of traffic.
@@ -131,6 +137,19 @@ impl TryFrom<String> for Time {
     fn try_from(text: String) -> Result<Self, String> {
         time(&text).map(|ms| Self(Duration::from_millis(ms)))
     }
+}
+
+/// See [`Step::Uplink`].
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::drill) struct Link {
+    pub(in crate::drill) node: Selector,
+    /// In each direction.
+    pub(in crate::drill) delay: Time,
+    pub(in crate::drill) jitter: Option<Time>,
+    /// Per second, for all connections in one direction together.
+    #[serde(default)]
+    pub(in crate::drill) kilobits: u32,
 }
 
 /// See [`Step::SetClock`].
@@ -212,6 +231,8 @@ pub(in crate::drill) enum Expected {
     Whole,
     /// The nodes that the last step selected have installed a snapshot since they started.
     Snapshot,
+    /// The nodes that the last step selected have fetched pages.
+    Pages,
     /// The cluster version is the newest that every node supports.
     Upgraded,
     /// The old binary's command line works against the cluster.
@@ -266,6 +287,8 @@ impl Step {
             Self::Call(names) => names.values().collect(),
             Self::Cut(two) | Self::CutWay(two) => two.iter().collect(),
             Self::Refused(refused) => vec![&refused.node],
+            Self::Uplink(link) => vec![&link.node],
+            Self::Steady(_) | Self::JoinBehindNat(()) => Vec::new(),
             Self::SetClock(clock) => vec![&clock.node],
             Self::Damage(damage) => vec![&damage.node],
             Self::Wait(_) | Self::Flood(_) | Self::Repeat(_) | Self::Expect(_) => Vec::new(),

@@ -50,6 +50,8 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     for (flag, is_set) in [
         ("copies", options.job.copies.is_some_and(|copies| copies != 1)),
         ("priority", options.job.priority.is_some()),
+        ("node-zone", !options.job.node_zone.is_empty()),
+        ("node-label", !options.job.node_label.is_empty()),
         ("shards", options.job.shards.is_some_and(|shards| shards != 1)),
         ("schedule", options.job.schedule.is_some()),
         ("expire-after", options.job.expire_after.is_some()),
@@ -93,6 +95,7 @@ pub fn job(
         );
     }
     ensure!((1..=5).contains(&options.copies.unwrap_or(1)), "--copies must be 1 to 5");
+    dolomedes_options::location::NodeSelector::of(options)?;
     ensure!(options.priority <= Some(9), "--priority must be 0 to 9");
     dolomedes_options::Cron::of(options)?;
     dolomedes_options::cron::expire_after_ms(options)?;

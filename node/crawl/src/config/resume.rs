@@ -41,7 +41,17 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["out", "sink"], CheckedByOutput),
     // `crawl` takes only 1.
     (
-        &["shards", "copies", "priority", "politeness-per-job", "schedule", "timezone", "expire-after"],
+        &[
+            "shards",
+            "copies",
+            "priority",
+            "node-zone",
+            "node-label",
+            "politeness-per-job",
+            "schedule",
+            "timezone",
+            "expire-after",
+        ],
         Applies,
     ),
     // A new value also drops the stored robots.txt rules, which were selected by the old one.

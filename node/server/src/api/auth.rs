@@ -153,7 +153,7 @@ impl Authenticator {
             TokenLookup::Missing => {}
         }
         // Limited, so that invalid tokens cannot overload the leader.
-        let turn = tokio::time::timeout(LEADER_TIMEOUT, self.lookups.acquire()).await;
+        let turn = tokio::time::timeout(self.node.extend(LEADER_TIMEOUT), self.lookups.acquire()).await;
         let _turn = turn
             .map_err(|_| Status::resource_exhausted("too many token lookups are in progress; try again"))?;
         // Another call may have looked it up meanwhile.
@@ -174,7 +174,7 @@ impl Authenticator {
             drop(turn);
             result
         });
-        match tokio::time::timeout(REVALIDATION_TIMEOUT, asking).await {
+        match tokio::time::timeout(self.node.extend(REVALIDATION_TIMEOUT), asking).await {
             Ok(Ok(Err(status))) if status.code() == tonic::Code::Unauthenticated => Err(status),
             Ok(Ok(Ok(current))) => Ok(current),
             // The leader is unreachable or slow.
@@ -211,7 +211,7 @@ impl Authenticator {
 
     /// The role of the token, if it is a valid access token.
     async fn fetch_role(&self, hash: [u8; 32]) -> Result<Option<Role>, Status> {
-        tokio::time::timeout(LEADER_TIMEOUT, self.node.known_leader(META))
+        tokio::time::timeout(self.node.extend(LEADER_TIMEOUT), self.node.known_leader(META))
             .await
             .map_err(|_| Status::unavailable("cannot verify the token: group 0 has no leader"))?;
         let lookups = Role::ALL.map(|role| self.node.token(role.key(hash)));

@@ -207,7 +207,7 @@ async fn check_removable(meta: &Group, node: u64) -> Result<(), Status> {
 
 /// The state of all groups, on the leader of group 0. A new leader knows none until its controller has made a round.
 pub(super) async fn group_states(node: &ClusterNode) -> Result<BTreeMap<u32, GroupState>, Status> {
-    let deadline = Instant::now() + FIRST_ROUND_TIMEOUT;
+    let deadline = Instant::now() + node.extend(FIRST_ROUND_TIMEOUT);
     loop {
         let states = node.group_states();
         if !states.is_empty() {

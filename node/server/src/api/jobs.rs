@@ -98,7 +98,13 @@ impl JobService {
             if let Some(event) = event {
                 request.metadata_mut().insert(event, 1.into());
             }
-            Some(tokio::time::timeout(limit, self.job_on_node(request)).await.ok()?.ok()?.into_inner())
+            Some(
+                tokio::time::timeout(self.0.node.extend(limit), self.job_on_node(request))
+                    .await
+                    .ok()?
+                    .ok()?
+                    .into_inner(),
+            )
         });
         futures_util::future::join_all(calls).await
     }
@@ -138,7 +144,7 @@ impl JobsApi for JobService {
     async fn list_jobs(&self, request: Request<v1::ListJobsRequest>) -> Answer<v1::ListJobsReply> {
         // Each group stores its own jobs, so ask every group's leader.
         let (metadata, _, v1::ListJobsRequest { group: only }) = request.into_parts();
-        let mut jobs = Vec::new();
+        let mut calls = Vec::new();
         for group in self.0.node.queue_groups().filter(|group| only == 0 || only == *group) {
             let here = |group: Group, _: v1::ListJobsRequest| async move {
                 let number = group.number();
@@ -148,10 +154,10 @@ impl JobsApi for JobService {
             };
             let mut one = Request::new(v1::ListJobsRequest { group });
             *one.metadata_mut() = metadata.clone();
-            jobs.extend(
-                self.0.rpc.serve(group, one, here, there!(JobsClient.list_jobs)).await?.into_inner().jobs,
-            );
+            calls.push(self.0.rpc.serve(group, one, here, there!(JobsClient.list_jobs)));
         }
+        let replies = futures_util::future::try_join_all(calls).await?;
+        let mut jobs: Vec<_> = replies.into_iter().flat_map(|reply| reply.into_inner().jobs).collect();
         futures_util::future::join_all(jobs.iter_mut().map(|job| self.check(job))).await;
         listing::abridge(&mut jobs);
         Ok(Response::new(v1::ListJobsReply { jobs }))
@@ -281,7 +287,9 @@ impl JobsApi for JobService {
 
     async fn export(&self, request: Request<v1::ExportRequest>) -> Answer<Self::ExportStream> {
         let node = self.0.store.server_for(request.get_ref().node);
-        let here = |v1::ExportRequest { name, node }| async move { self.0.store.export(&name, node).await };
+        let here = |v1::ExportRequest { name, node }| async move {
+            Ok(self.0.rpc.paced(self.0.store.export(&name, node).await?, export::chunk_bytes))
+        };
         self.0.rpc.serve_on(node, request, here, there!(JobsClient.export, export::CHUNKS_AHEAD)).await
     }
 }

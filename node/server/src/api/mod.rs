@@ -9,6 +9,7 @@ mod feed;
 mod jobs;
 mod locks;
 mod monitor;
+mod nodes;
 mod page;
 mod placement;
 mod problems;

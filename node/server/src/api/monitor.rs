@@ -1,6 +1,6 @@
 //! The services for what nodes observe: cluster health, recent crawl activity, and the whole view of a job.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dolomedes_crawl::status::activity;
 use dolomedes_netproto::wire::v1::{self, monitor_client::MonitorClient, monitor_server};
@@ -44,7 +44,13 @@ pub(super) struct JobViewService(pub Routes, pub Monitor);
 impl JobViews for JobViewService {
     async fn describe_job(&self, request: Request<ext::DescribeJobRequest>) -> Answer<ext::JobView> {
         let Self(routes, monitor) = self;
-        let request = request.into_inner();
+        let mut request = request.into_inner();
+        let local_ms = if request.timeout_ms == 0 {
+            describe::DEFAULT_TIMEOUT_MS
+        } else {
+            request.timeout_ms.min(describe::MAX_TIMEOUT_MS)
+        };
+        request.timeout_ms = monitor.node.extend(Duration::from_millis(local_ms.into())).as_millis() as u32;
 
         let mut silences = std::collections::BTreeMap::from([(monitor.node.number(), 0)]);
         if request.with_all_nodes {

@@ -50,6 +50,7 @@ impl ProblemService {
     fn report(&self) -> v1::ProblemReport {
         let mut report = self.snapshots.schedule_report();
         report.problems.extend(self.stuck_members());
+        report.problems.extend(crate::health::links::problems(&self.api.node));
         report.problems.extend(self.api.store.copying.problems());
         report.problems.extend(self.api.timetable.problems());
         report.problems.extend(self.api.supervisor.problems());
@@ -78,17 +79,18 @@ impl ProblemService {
 #[tonic::async_trait]
 impl Problems for ProblemService {
     async fn list_problems(&self, _: Request<v1::ListProblemsRequest>) -> Answer<v1::ProblemReport> {
+        let limit = self.api.node.extend(TIMEOUT);
         let reports = join_all(self.api.node.members().into_keys().map(|node| async move {
             let asking = self.node_problems(Request::new(v1::NodeProblemsRequest { node }));
-            let reply = timeout(TIMEOUT, asking).await.ok()?.ok()?;
+            let reply = timeout(limit, asking).await.ok()?.ok()?;
             let time =
                 reply.metadata().get(WALL_TIME).and_then(|time| time.to_str().ok()?.parse::<u64>().ok());
             Some((reply.into_inner(), time.map(|time| (time.wrapping_sub(wall_ms()).cast_signed(), node))))
         }));
         let groups =
-            join_all(self.api.node.queue_groups().map(|group| timeout(TIMEOUT, self.without_pages(group))));
+            join_all(self.api.node.queue_groups().map(|group| timeout(limit, self.without_pages(group))));
         let shards =
-            join_all(self.api.node.queue_groups().map(|group| timeout(TIMEOUT, self.lost_shards(group))));
+            join_all(self.api.node.queue_groups().map(|group| timeout(limit, self.lost_shards(group))));
         let (reports, groups, shards) = tokio::join!(reports, groups, shards);
         let (reports, offsets): (Vec<_>, Vec<_>) = reports.into_iter().flatten().unzip();
         let skew = skew(&Vec::from_iter(offsets.into_iter().flatten()));
@@ -165,7 +167,10 @@ impl ProblemService {
     /// Asks the group's leader, because this node may have no replica.
     async fn first_failure(&self, queue: &str) -> Option<String> {
         let request = Request::new(v1::DeadRequest { queue: queue.to_owned(), limit: 1, after: None });
-        let reply = timeout(TIMEOUT / 2, QueueService(self.api.clone()).dead(request)).await.ok()?.ok()?;
+        let reply = timeout(self.api.node.extend(TIMEOUT) / 2, QueueService(self.api.clone()).dead(request))
+            .await
+            .ok()?
+            .ok()?;
         let letter = reply.into_inner().letters.pop()?;
         Some(format!("{}: {}", redact::url(&Task::decode(&letter.payload).ok()?.url), letter.reason))
     }

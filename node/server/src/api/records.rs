@@ -19,7 +19,7 @@ use super::{Answer, Api, failed, jobs::queue_name, read, there};
 use crate::{
     jobs::{PREFIX, Part, job_of, spec::check_name, worker},
     results::{copies, export, files::read_chunks, handover, holders},
-    rpc::no_job,
+    rpc::{Traffic, no_job},
 };
 
 /// How long a hand-over may go without progress. That includes the fsync of a large file.
@@ -111,7 +111,9 @@ impl Records for RecordService {
 
     async fn export_stored(&self, request: Request<v1::ExportRequest>) -> Answer<export::Chunks> {
         let here = |request: v1::ExportRequest| async move {
-            export::of_directories(self.0.store.stored(&request.name).await.map_err(given_up)?).await
+            let chunks =
+                export::of_directories(self.0.store.stored(&request.name).await.map_err(given_up)?).await?;
+            Ok(self.0.rpc.paced(chunks, export::chunk_bytes))
         };
         let there = there!(RecordsClient.export_stored, export::CHUNKS_AHEAD);
         self.0.rpc.serve_on(request.get_ref().node, request, here, there).await
@@ -174,8 +176,11 @@ impl RecordService {
     ) -> anyhow::Result<()> {
         let own = self.0.node.number();
         let address = self.0.rpc.address_of(*to).await.filter(|_| *to != own);
-        let channel =
-            self.0.rpc.channel(*to, &address.with_context(|| format!("there is no other node {to}"))?)?;
+        let channel = self.0.rpc.channel(
+            *to,
+            &address.with_context(|| format!("there is no other node {to}"))?,
+            Traffic::Bulk,
+        )?;
         let _transit = self.0.supervisor.begin_transit(job, part).await?;
         if self.0.store.settle(job, part).await? != own {
             // An earlier call has succeeded.
@@ -184,7 +189,8 @@ impl RecordService {
         let (offer, files) = self.0.store.offer(job, part).await?;
         report.send_modify(|progress| progress.total_bytes = offer.bytes);
         let (sender, messages) = mpsc::channel(export::CHUNKS_AHEAD);
-        let mut call = Request::new(ReceiverStream::new(messages));
+        let mut call =
+            Request::new(self.0.rpc.paced(ReceiverStream::new(messages), prost::Message::encoded_len));
         self.0.rpc.vouch(call.metadata_mut());
         let progress = report.subscribe();
         let reading = tokio::task::spawn_blocking(move || {

@@ -96,7 +96,7 @@ impl ResultService {
             }
             let request = Request::new(v1::ReadNodeResultsRequest { read: Some(read.clone()), node });
             let answer = if is_gone { self.read_node_gone(request) } else { self.read_node_results(request) };
-            let answer = tokio::time::timeout(NODE_TIMEOUT, answer).await;
+            let answer = tokio::time::timeout(self.0.node.extend(NODE_TIMEOUT), answer).await;
             (node, answer.unwrap_or_else(|_| Err(Status::unavailable("it does not answer"))))
         };
         let mut reply = v1::ReadResultsReply { is_final: true, ..Default::default() };

@@ -10,8 +10,8 @@ use tonic::{server::NamedService, service::Routes};
 use tonic_health::ServingStatus;
 
 use super::{
-    Api, Role, auth, authority, cluster, disk, feed, jobs, locks, monitor, placement, problems, queues,
-    records, registry, results, scaling, snapshots,
+    Api, Role, auth, authority, cluster, disk, feed, jobs, locks, monitor, nodes, placement, problems,
+    queues, records, registry, results, scaling, snapshots,
 };
 use crate::{
     health::{Monitor, explain_outage},
@@ -94,6 +94,7 @@ impl Api {
             v1::shortfalls_server::ShortfallsServer<_> = jobs::JobService(api()), Read [ListShortfalls];
             v1::snapshots_server::SnapshotsServer<_> = snapshots::SnapshotService { api: api(), taker };
             v1::times_server::TimesServer<_> = jobs::JobService(api()), Read [ListTimes];
+            ext::node_views_server::NodeViewsServer<_> = nodes::NodeViewService(api()), Read [DescribeNodes];
             // It calls the services above it.
             ext::job_views_server::JobViewsServer<_> = monitor::JobViewService(list.routes.clone().prepare(), monitor.clone()),
                 Read [DescribeJob];

@@ -64,7 +64,9 @@ impl ScalingService {
 
     async fn measure(&self, meta: Group) -> Result<v1::Demand, Status> {
         let mut nodes = read(&meta, |state| state.nodes()).await?;
-        nodes.retain(|node| node.wish == DesiredState::Any && self.0.node.silent(node.node) < MAX_SILENCE);
+        nodes.retain(|node| {
+            node.wish == DesiredState::Any && self.0.node.silent(node.node) < self.0.node.extend(MAX_SILENCE)
+        });
         let mut jobs = self.running_jobs().await?;
         if !jobs.is_empty() {
             let asked: Vec<_> = nodes.iter().map(|node| self.load_of(node.node)).collect();
@@ -95,7 +97,7 @@ impl ScalingService {
     /// Empty if the node does not answer.
     async fn load_of(&self, node: u64) -> Vec<v1::JobLoad> {
         let asking = self.get_node_load(Request::new(v1::GetNodeLoadRequest { node }));
-        match tokio::time::timeout(NODE_TIMEOUT, asking).await {
+        match tokio::time::timeout(self.0.node.extend(NODE_TIMEOUT), asking).await {
             Ok(Ok(reply)) => reply.into_inner().jobs,
             _ => Vec::new(),
         }

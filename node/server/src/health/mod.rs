@@ -1,8 +1,10 @@
 //! The health of a cluster as one node sees it. Each second the node asks every member for its local status and makes a
 //! linearizable read in every group, so the result needs no leader and is as good on a worker as on a voter. The read
-//! is skipped while a group stays idle and all members respond: its Raft heartbeats already show that it has a quorum.
+//! is skipped while a group stays idle and all members respond: its Raft heartbeats already show that it has a quorum. A member
+//! is not asked while its heartbeats show that it is up, and its status cannot have changed.
 
 mod assess;
+pub(crate) mod links;
 pub mod problems;
 mod stall;
 
@@ -18,9 +20,10 @@ use axum::{
     response::Response,
 };
 use dolomedes_netproto::{
-    peer::{Member, Security},
+    deadline,
+    peer::Transport as _,
     wire::{
-        CALLING_NODE, node_channel,
+        CALLING_NODE,
         v1::{self, cluster_client::ClusterClient},
     },
 };
@@ -53,20 +56,29 @@ pub struct Monitor {
 
 impl Monitor {
     /// Starts checking `node` and its peers.
-    pub fn start(node: Arc<ClusterNode>, security: Security) -> Self {
+    pub fn start(node: Arc<ClusterNode>) -> Self {
         let starting =
             v1::HealthReply { summary: STARTING.into(), answered_by: node.number(), ..Default::default() };
         let (publish, latest) = watch::channel(Arc::new(starting));
         let mut assessor = Assessor::new(node.number());
         let mut prober = Prober {
             node: node.clone(),
-            security,
+            views: BTreeMap::new(),
+            idle_digest: None,
             channels: BTreeMap::new(),
             stalls: BTreeMap::new(),
             confirmed: BTreeSet::new(),
         };
         tokio::spawn(async move {
+            let mut logged = None;
             while publish.send(Arc::new(assessor.assess(&prober.round().await))).is_ok() {
+                let warning = links::unreachable(&prober.node);
+                if warning != logged
+                    && let Some(warning) = &warning
+                {
+                    tracing::warn!("{warning}");
+                }
+                logged = warning;
                 dolomedes_raft::timer::next_tick(INTERVAL).await;
             }
         });
@@ -104,8 +116,11 @@ pub(crate) async fn explain_outage(State(monitor): State<Monitor>, request: Requ
 
 struct Prober {
     node: Arc<ClusterNode>,
-    security: Security,
-    /// By node and address. `None`: the address is invalid.
+    /// What each node answered in the last round.
+    views: BTreeMap<u64, Vec<v1::Group>>,
+    /// See [`ClusterNode::idle_digest`]; from before that round.
+    idle_digest: Option<u64>,
+    /// By node and address. `None`: the address is invalid, or the node is a worker that is not asked.
     channels: BTreeMap<(u64, String), Option<Channel>>,
     stalls: BTreeMap<u32, StallDetector>,
     /// The groups that served reads in the last round, in which all nodes were up.
@@ -114,24 +129,29 @@ struct Prober {
 
 impl Prober {
     async fn round(&mut self) -> Round {
-        self.follow_membership();
+        let digest = self.node.idle_digest();
+        let is_idle = std::mem::replace(&mut self.idle_digest, digest) == digest && digest.is_some();
+        let known = &self.known_views(is_idle);
+        self.follow_membership(known);
         let (node, confirmed) = (&self.node, &self.confirmed);
         let groups = || std::iter::once(META).chain(node.queue_groups());
         let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
             let view = match channel {
                 _ if *id == node.number() => Some(own_view(node)),
-                Some(channel) => remote_view(channel.clone(), node.number(), *id).await,
+                _ if known.contains_key(id) => known.get(id).cloned(),
+                Some(channel) => remote_view(channel.clone(), node, *id).await,
                 None => None,
             };
             Probe { node: *id, address: address.clone(), view }
         }));
         let reads = join_all(groups().map(|group| async move {
-            let is_fresh = node.group(group).is_some_and(|group| group.fresh_index().is_some());
+            let is_fresh = is_idle || node.group(group).is_some_and(|group| group.fresh_index().is_some());
             let served = is_fresh && confirmed.contains(&group)
-                || timeout(PROBE_TIMEOUT, serves_reads(node, group)).await.unwrap_or(false);
+                || timeout(node.extend(PROBE_TIMEOUT), serves_reads(node, group)).await.unwrap_or(false);
             (group, served)
         }));
         let (probes, reads) = tokio::join!(probes, reads);
+        self.views = probes.iter().filter_map(|probe| Some((probe.node, probe.view.clone()?))).collect();
         let all_up = probes.iter().all(|probe| probe.view.is_some());
         self.confirmed =
             reads.iter().filter(|(_, served)| *served && all_up).map(|(group, _)| *group).collect();
@@ -143,14 +163,29 @@ impl Prober {
         Round { at: Instant::now(), probes, reads, disk_stalled }
     }
 
-    fn follow_membership(&mut self) {
+    /// The views of the nodes that need not be asked.
+    fn known_views(&self, is_idle: bool) -> BTreeMap<u64, Vec<v1::Group>> {
+        let mut known = BTreeMap::new();
+        for (id, peer) in self.node.paths().peers().into_iter().filter(|(id, _)| self.node.is_heard(*id)) {
+            if peer.is_worker {
+                known.insert(id, Vec::new());
+            } else if is_idle && let Some(view) = self.views.get(&id) {
+                known.insert(id, view.clone());
+            }
+        }
+        known
+    }
+
+    fn follow_membership(&mut self, known: &BTreeMap<u64, Vec<v1::Group>>) {
         let members = self.node.members();
         self.channels.retain(|(id, address), _| members.get(id) == Some(address));
-        for member in members {
-            self.channels.entry(member).or_insert_with_key(|(id, address)| {
-                let to = Member { cluster: self.node.cluster(), node: *id };
-                node_channel(address, to, &self.security, PROBE_TIMEOUT)
-            });
+        for (id, address) in members {
+            let channel = self.channels.entry((id, address)).or_default();
+            if known.get(&id).is_some_and(Vec::is_empty) {
+                *channel = None;
+            } else if channel.is_none() {
+                *channel = self.node.peers().api_channel(id);
+            }
         }
     }
 }
@@ -179,10 +214,11 @@ fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
     groups.collect()
 }
 
-async fn remote_view(channel: Channel, caller: u64, callee: u64) -> Option<Vec<v1::Group>> {
+async fn remote_view(channel: Channel, caller: &ClusterNode, callee: u64) -> Option<Vec<v1::Group>> {
     let mut request = tonic::Request::new(v1::StatusRequest { local: true });
-    request.metadata_mut().insert(CALLING_NODE, caller.into());
-    let reply = timeout(PROBE_TIMEOUT, ClusterClient::new(channel).status(request)).await.ok()?.ok()?;
+    request.metadata_mut().insert(CALLING_NODE, caller.number().into());
+    let limit = deadline::extend(PROBE_TIMEOUT, caller.peers().round_trip(callee));
+    let reply = timeout(limit, ClusterClient::new(channel).status(request)).await.ok()?.ok()?;
     // Without TLS, nothing else reveals that another node has taken the address.
     Some(reply.into_inner()).filter(|reply| reply.answered_by == callee).map(|reply| reply.groups)
 }

@@ -22,6 +22,12 @@ pub const CLOCK: &str = "clock";
 pub const POLICY: &str = "policy";
 /// A scheduled round has not started, or an expired job cannot be deleted.
 pub const SCHEDULE: &str = "schedule";
+/// Some nodes cannot connect to the address of a node that may vote.
+pub const UNREACHABLE: &str = "unreachable";
+/// A group keeps losing its leader.
+pub const ELECTIONS: &str = "elections";
+/// A node takes no work, because its disk is nearly full.
+pub const DISK: &str = "disk";
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
 
@@ -41,8 +47,10 @@ pub(crate) fn merge(
         }
         let same =
             |old: &&mut v1::Problem| (&old.kind, &old.job, &old.sink) == (&new.kind, &new.job, &new.sink);
-        let Some(old) =
-            problems.iter_mut().find(same).filter(|_| ![MEMBER, POLICY].contains(&new.kind.as_str()))
+        let Some(old) = problems
+            .iter_mut()
+            .find(same)
+            .filter(|_| ![MEMBER, POLICY, UNREACHABLE, DISK].contains(&new.kind.as_str()))
         else {
             problems.push(new);
             continue;
@@ -102,6 +110,9 @@ pub fn describe(problem: &v1::Problem) -> String {
         COPIES => "results are at risk".to_owned(),
         CLOCK => "the clocks differ".to_owned(),
         POLICY => "jobs are no longer restricted".to_owned(),
+        UNREACHABLE => "an address cannot be reached".to_owned(),
+        ELECTIONS => "elections repeat".to_owned(),
+        DISK => "a disk is nearly full".to_owned(),
         SCHEDULE => "behind schedule".to_owned(),
         other => other.to_owned(),
     };

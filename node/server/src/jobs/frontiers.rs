@@ -115,7 +115,7 @@ pub(crate) async fn settle(node: &ClusterNode, queue: &str) {
             }
         }
     };
-    let _ = timeout(SETTLING_TIMEOUT, rounds).await;
+    let _ = timeout(node.extend(SETTLING_TIMEOUT), rounds).await;
 }
 
 /// Keeps the head `queue` from counting as finished until its shards were checked again. Call it after giving a shard work.

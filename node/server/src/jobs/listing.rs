@@ -71,7 +71,7 @@ struct Last {
     listing: Listing,
     /// The index at which it was read.
     index: u64,
-    /// It holds while the local replica is fresh at this index.
+    /// It holds while the local replica is fresh at this index or, without one, while the cluster is idle with this digest.
     holds_at: Option<u64>,
     /// The local replica may not have a change yet.
     asks_leader: bool,
@@ -92,7 +92,8 @@ impl Catalog {
 
     /// The queues of a group's jobs. The result may lag by a heartbeat, so it must not decide to delete files.
     pub(crate) async fn poll_listing(&self, group: u32) -> Result<Listing, SubmitError> {
-        let holds_at = self.node.group(group).and_then(|group| group.fresh_index());
+        let holds_at =
+            self.node.group(group).and_then(|group| group.fresh_index()).or_else(|| self.node.idle_digest());
         let last = self.listings.lock().get(&group).cloned().unwrap_or_default();
         if !last.asks_leader && holds_at.is_some() && holds_at == last.holds_at {
             return Ok(last.listing);

@@ -92,6 +92,7 @@ impl Catalog {
             closing: self.closing.clone(),
             shard: None,
             hosts: None,
+            zone: Arc::default(),
         }
     }
 }

@@ -70,6 +70,12 @@ pub struct Policy {
     nets: Vec<IpNet>,
     /// As [`endpoint`] gives them. `None` allows any.
     proxies: Option<Vec<String>>,
+    /// `--zone`. Without it, the node has the zone that the cluster remembers.
+    pub zone: Option<String>,
+    /// `--label`.
+    pub labels: Vec<String>,
+    /// `--min-free-disk`.
+    pub min_free_disk: Option<u64>,
     /// The browsers that the node's jobs share.
     pub browsers: Browsers,
     /// The limits of hosts that its jobs and scrapes share.

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_options::{Cron, cron};
+use dolomedes_options::{Cron, cron, location::NodeSelector};
 use dolomedes_raft::group::SubmitError;
 use tokio::time::Instant;
 
@@ -23,6 +23,7 @@ pub(crate) struct Settings {
     pub copies: u32,
     pub per_host: u32,
     pub has_sinks: bool,
+    pub nodes: NodeSelector,
     /// Unknown for a job from before cluster version 4.
     pub created_ms: Option<u64>,
     pub cron: Option<Cron>,
@@ -38,6 +39,7 @@ impl Settings {
             priority: options.priority.unwrap_or(DEFAULT_PRIORITY),
             copies: options.copies.unwrap_or(1),
             per_host: options.per_host.unwrap_or(1),
+            nodes: NodeSelector::of(&options).unwrap_or_default(),
             has_sinks: !options.sink.is_empty(),
             created_ms,
             cron: Cron::of(&options).ok().flatten(),

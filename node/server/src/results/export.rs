@@ -244,3 +244,8 @@ pub(crate) async fn of_directories(dirs: Vec<PathBuf>) -> Result<Chunks, Status>
     let inputs = tokio::task::spawn_blocking(open).await.map_err(anyhow::Error::new).flatten();
     Ok(stream(inputs.map_err(|error| Status::internal(format!("{error:#}")))?, None))
 }
+
+/// The size of a message of an export.
+pub(crate) fn chunk_bytes(chunk: &Result<v1::ExportChunk, Status>) -> usize {
+    chunk.as_ref().map_or(0, |chunk| chunk.data.len())
+}

@@ -33,8 +33,11 @@ pub(crate) async fn pages_of(store: &Arc<Store>, meta: &Group, node: u64) -> any
 
 /// Waits for a leader, and repeats the command until its outcome is known.
 pub(super) async fn submit(store: &Store, group: u32, command: Command) -> anyhow::Result<Reply> {
-    let reply =
-        tokio::time::timeout(TIMEOUT, store.jobs.frontier(group, String::new()).submit(command)).await;
+    let reply = tokio::time::timeout(
+        store.node.extend(TIMEOUT),
+        store.jobs.frontier(group, String::new()).submit(command),
+    )
+    .await;
     Ok(reply.ok().with_context(|| format!("group {group} has no leader"))??)
 }
 

@@ -10,8 +10,8 @@ use std::{
 };
 
 use dolomedes_netproto::{
-    peer::{Member, Security},
-    wire::{CALLING_NODE, LEADER, may_have_happened, node_channel},
+    peer::Security,
+    wire::{CALLING_NODE, LEADER, may_have_happened},
 };
 use dolomedes_raft::{
     cluster::{ClusterNode, VersionError},
@@ -35,8 +35,6 @@ use super::Answer;
 pub(crate) const FORWARDED: &str = "dolomedes-passed-on";
 /// How long a call waits for a leader to be known.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long connecting to the leader may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for every node to learn of a new member.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest reply of another node: a batch of blocks that ends with the longest line.
@@ -59,8 +57,15 @@ pub(crate) use there;
 /// This node's connections to the gRPC services of the others.
 pub(crate) struct Forwarder {
     node: Arc<ClusterNode>,
-    channels: Mutex<HashMap<u64, (String, Channel)>>,
+    channels: Mutex<HashMap<(u64, Traffic), (String, Channel)>>,
     pub security: Security,
+}
+
+/// Each kind has a connection of its own, so that calls do not wait behind transfers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Traffic {
+    Calls,
+    Bulk,
 }
 
 /// Where a call for a group is executed.
@@ -106,7 +111,7 @@ impl Forwarder {
     /// The part of [`Self::serve`] that is compiled once for all calls.
     async fn route(&self, group: u32, metadata: &mut MetadataMap) -> Result<Route, Status> {
         let own = self.node.number();
-        let node = tokio::time::timeout(LEADER_TIMEOUT, self.node.known_leader(group))
+        let node = tokio::time::timeout(self.node.extend(LEADER_TIMEOUT), self.node.known_leader(group))
             .await
             .map_err(|_| Status::unavailable(format!("group {group} has no leader; try again")))?;
         if node == own {
@@ -122,7 +127,7 @@ impl Forwarder {
             return Err(Status::unavailable(text));
         };
         self.vouch(metadata);
-        Ok(Route::Leader { node, channel: self.channel(node, &address)?, address })
+        Ok(Route::Leader { node, channel: self.channel(node, &address, Traffic::Calls)?, address })
     }
 
     async fn replaced(&self, group: u32, leader: u64) -> Status {
@@ -130,7 +135,7 @@ impl Forwarder {
         Status::unknown(format!("node {leader} did not respond and no longer leads group {group}"))
     }
 
-    /// Executes a call locally if this is `node`, or forwards it there.
+    /// Executes a call locally if this is `node`, or forwards it there. The request may have its [`Traffic`] as an extension.
     pub(crate) async fn serve_on<Q, T, L, P>(
         &self,
         node: u64,
@@ -145,18 +150,43 @@ impl Forwarder {
         if node == self.node.number() {
             return here(request.into_inner()).await.map(Response::new);
         }
-        let channel = self.route_to(node, request.metadata_mut()).boxed().await?;
+        let traffic = request.extensions().get().copied().unwrap_or(Traffic::Calls);
+        let channel = self.route_to(node, request.metadata_mut(), traffic).boxed().await?;
         there(channel, request).await.map_err(|status| forwarding_error(status, node))
     }
 
-    async fn route_to(&self, node: u64, metadata: &mut MetadataMap) -> Result<Channel, Status> {
+    async fn route_to(
+        &self,
+        node: u64,
+        metadata: &mut MetadataMap,
+        traffic: Traffic,
+    ) -> Result<Channel, Status> {
         let address = self.address_of(node).await;
         let address = address.ok_or_else(|| Status::not_found(format!("there is no node {node}")))?;
         if metadata.contains_key(FORWARDED) {
             return Err(Status::unavailable(format!("this is node {}, not {node}", self.node.number())));
         }
         self.vouch(metadata);
-        self.channel(node, &address)
+        self.channel(node, &address, traffic)
+    }
+
+    /// Passes a stream on, no faster than `--transfer-rate`.
+    pub(crate) fn paced<T: Send + 'static>(
+        &self,
+        stream: ReceiverStream<T>,
+        bytes: fn(&T) -> usize,
+    ) -> ReceiverStream<T> {
+        let (sender, receiver) = mpsc::channel(1);
+        let (peers, mut stream) = (self.node.peers().clone(), stream.into_inner());
+        tokio::spawn(async move {
+            while let Some(message) = stream.recv().await {
+                peers.pace(bytes(&message)).await;
+                if sender.send(message).await.is_err() {
+                    return;
+                }
+            }
+        });
+        ReceiverStream::new(receiver)
     }
 
     /// Refuses `feature` until every node supports it.
@@ -169,7 +199,7 @@ impl Forwarder {
 
     /// A node's address. Waits briefly, because the leader learns of a new member first.
     pub(crate) async fn address_of(&self, node: u64) -> Option<String> {
-        let deadline = Instant::now() + DISCOVERY_TIMEOUT;
+        let deadline = Instant::now() + self.node.extend(DISCOVERY_TIMEOUT);
         loop {
             let address = self.node.address(node);
             if address.is_some() || Instant::now() > deadline {
@@ -186,16 +216,17 @@ impl Forwarder {
     }
 
     /// The connection to a node, opened on first use and replaced when its address changes.
-    pub(crate) fn channel(&self, node: u64, address: &str) -> Result<Channel, Status> {
+    pub(crate) fn channel(&self, node: u64, address: &str, traffic: Traffic) -> Result<Channel, Status> {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, channel)) = channels.get(&node).filter(|(known, _)| known == address) {
+        if let Some((_, channel)) = channels.get(&(node, traffic)).filter(|(known, _)| known == address) {
             return Ok(channel.clone());
         }
-        let to = Member { cluster: self.node.cluster(), node };
-        let channel = node_channel(address, to, &self.security, CONNECT_TIMEOUT)
-            .ok_or_else(|| Status::internal(format!("`{address}` of node {node} is not an address")))?;
-        // Bounded by the number of members.
-        channels.insert(node, (address.to_owned(), channel.clone()));
+        let channel =
+            self.node.peers().api_channel(node).ok_or_else(|| {
+                Status::unavailable(format!("`{address}` is not an address of node {node}"))
+            })?;
+        channels.retain(|(member, _), _| self.node.address(*member).is_some());
+        channels.insert((node, traffic), (address.to_owned(), channel.clone()));
         Ok(channel)
     }
 }

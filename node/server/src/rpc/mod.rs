@@ -11,7 +11,7 @@ use dolomedes_raft::{
 use tonic::Status;
 
 pub(crate) use self::forward::{
-    FORWARDED, Forwarder, LEADER_TIMEOUT, MAX_FORWARDED_BYTES, pass_stream_on, there,
+    FORWARDED, Forwarder, LEADER_TIMEOUT, MAX_FORWARDED_BYTES, Traffic, pass_stream_on, there,
 };
 
 /// The result of a gRPC method.

@@ -84,12 +84,14 @@ impl Snapshotter {
         };
         let (sender, receiver) = mpsc::channel(AHEAD);
         let mut pieces = cut.pieces;
+        let peers = self.node.peers().clone();
         tokio::spawn(async move {
             let _turn = turn;
             let mut next = Ok(Part::Head(head));
             loop {
                 let last = !matches!(next, Ok(Part::Head(_) | Part::Piece(_)));
                 let part = next.map(|part| SnapshotPart { part: Some(part) });
+                peers.pace(part.as_ref().map_or(0, prost::Message::encoded_len)).await;
                 // A receiver that is too slow gets no end marker, so it detects the failure.
                 if !matches!(timeout(TIMEOUT, sender.send(part)).await, Ok(Ok(()))) || last {
                     return;

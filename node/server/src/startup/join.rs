@@ -4,7 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_netproto::{
-    peer::identity::NodeKey,
+    peer::{identity::NodeKey, monitor},
     wire::{Access, Client, ClientOptions, Token, TokenKind, v1},
 };
 use dolomedes_options::Usage;
@@ -138,14 +138,20 @@ async fn enrol(
     let client = Client::new(members, client_options)?;
     dolomedes_telemetry::notice!("joining through {}", members.join(", "));
     let reply = client.enrol(request).await.context("cannot join the cluster")?;
+    let cluster_version = version::of_cluster(reply.members.iter().map(|member| &member.version));
     // A leader of the first release enrols a worker like any other node, and could make it a voter.
     ensure!(
-        !options.worker
-            || version::of_cluster(reply.members.iter().map(|member| &member.version)) >= worker::SINCE,
+        !options.worker || cluster_version >= worker::SINCE,
         "--worker needs cluster version {}; run `dolomedes cluster remove {}`, upgrade all nodes and use an empty --data-dir",
         worker::SINCE,
         reply.node
     );
+    if options.listen.is_none() && options.worker && cluster_version < monitor::SINCE {
+        tracing::warn!(
+            "below cluster version {}, other machines cannot fetch this worker's results; upgrade all nodes, or pass --listen",
+            monitor::SINCE
+        );
+    }
     let cluster = <[u8; 16]>::try_from(reply.cluster.as_ref())
         .map(u128::from_be_bytes)
         .ok()

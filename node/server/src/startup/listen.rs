@@ -19,6 +19,8 @@ pub(super) async fn bind(
         // A restored node has no stored address.
         stored.as_ref().map(|config| config.listen.clone()).filter(|listen| !listen.is_empty())
     });
+    // Nodes on other machines then reach it through tunnels.
+    let listen = listen.or_else(|| options.worker.then(|| "127.0.0.1:0".to_owned()));
     let listen = listen.ok_or_else(|| usage(anyhow!("--listen is needed for a new --data-dir")))?;
     let listener = TcpListener::bind(&listen).await.with_context(|| format!("cannot listen on {listen}"))?;
     let bound: SocketAddr = listener.local_addr().context("cannot read the listen address")?;

@@ -156,7 +156,7 @@ pub async fn leave(node: &ClusterNode, supervisor: &Supervisor) {
     }
     let members: Vec<String> = node.members().into_values().collect();
     // Without TLS it takes two calls, each with its own deadline.
-    let removed = tokio::time::timeout(REMOVAL_TIMEOUT, remove_self(node.dir(), &members)).await;
+    let removed = tokio::time::timeout(node.extend(REMOVAL_TIMEOUT), remove_self(node.dir(), &members)).await;
     match removed.unwrap_or_else(|_| Err(anyhow!("the cluster did not answer in time"))) {
         Ok(()) => notice!("worker {id} has delivered its records and left the cluster"),
         Err(error) => notice!(

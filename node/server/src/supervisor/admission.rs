@@ -21,7 +21,7 @@ const TURN: Duration = Duration::from_secs(300);
 pub enum Phase {
     /// It has nothing due.
     Asleep,
-    /// It has no slot.
+    /// It has no slot, or the node may not crawl it.
     Waiting,
     /// It is open.
     Admitted,
@@ -38,6 +38,8 @@ pub struct Job {
     pub is_delivering: bool,
     /// Its run has failed, and is not tried again yet.
     pub is_backing_off: bool,
+    /// Why this node may not crawl it.
+    pub refusal: Option<String>,
     /// What was decided.
     pub phase: Phase,
     since: Instant,
@@ -53,6 +55,7 @@ impl Job {
             priority: DEFAULT_PRIORITY,
             is_delivering: false,
             is_backing_off: false,
+            refusal: None,
             phase: Phase::Waiting,
             since: now,
             busy_at: now,
@@ -104,7 +107,7 @@ impl Job {
         let age = now - self.since;
         let has_turn = is_admitted && age < TURN;
         let waited = (!is_admitted).then_some(age);
-        (has_work, self.priority, has_turn, waited, Reverse(age))
+        (self.refusal.is_none(), has_work, self.priority, has_turn, waited, Reverse(age))
     }
 }
 
@@ -113,7 +116,7 @@ pub fn admit<'a>(jobs: impl Iterator<Item = &'a mut Job>, slots: usize, now: Ins
     let mut awake: Vec<&mut Job> = jobs.filter(|job| job.phase != Phase::Asleep).collect();
     awake.sort_by_cached_key(|job| Reverse(job.rank(now)));
     for (place, job) in awake.into_iter().enumerate() {
-        job.enter(if place < slots { Phase::Admitted } else { Phase::Waiting }, now);
+        job.enter(if place < slots && job.refusal.is_none() { Phase::Admitted } else { Phase::Waiting }, now);
     }
 }
 

@@ -5,6 +5,7 @@ mod assignment;
 mod cleanup;
 pub mod decision;
 mod departure;
+mod fitness;
 mod load;
 mod roster;
 mod runner;
@@ -58,6 +59,7 @@ pub struct Supervisor {
     pub(crate) policy: Arc<Policy>,
     table: Arc<Table>,
     roster: roster::Roster,
+    fitness: fitness::Fitness,
     shards: shards::Shards,
 }
 
@@ -65,8 +67,18 @@ impl Supervisor {
     pub(crate) fn new(store: Arc<Store>, table: Arc<Table>, clock: Clock, policy: Policy) -> Self {
         let jobs = store.jobs.clone();
         policy.remember(jobs.node.dir().path());
-        let (roster, shards) = Default::default();
-        Self { node: jobs.node.clone(), jobs, store, clock, policy: Arc::new(policy), table, roster, shards }
+        let (roster, shards, fitness) = Default::default();
+        Self {
+            node: jobs.node.clone(),
+            jobs,
+            store,
+            clock,
+            policy: Arc::new(policy),
+            table,
+            roster,
+            shards,
+            fitness,
+        }
     }
 
     /// Finds the parts on disk, and starts the background work.
@@ -88,7 +100,7 @@ impl Supervisor {
         let mut handled = BTreeMap::new();
         loop {
             tokio::select! {
-                _ = every.tick() => {}
+                _ = every.tick() => self.check_disk(),
                 () = self.jobs.wake.notified() => {}
                 Some((group, listing)) = polls.next() => {
                     polled.remove(&group);
@@ -254,7 +266,11 @@ impl Supervisor {
             stop.cancel();
         }
         let run = runner::Run {
-            frontier: Frontier::Cluster(Shared { shard, ..self.jobs.queue(part.job.0, info.name.clone()) }),
+            frontier: Frontier::Cluster(Shared {
+                shard,
+                zone: self.zone(),
+                ..self.jobs.queue(part.job.0, info.name.clone())
+            }),
             job: name.job().to_owned(),
             shard: name.shard(),
             worker: worker(part.origin, part.job),
@@ -335,6 +351,7 @@ impl Supervisor {
             None => return,
         };
         entry.seed_warning = entry.watch.seed_warning().or(entry.seed_warning.take());
+        entry.has_declined = ended.as_ref().is_err_and(|error| error.is::<runner::Declined>());
         entry.is_rolled_back = ended.as_ref().is_err_and(|error| error.is::<rollback::RolledBack>());
         match ended {
             Ok(held) => {
@@ -363,12 +380,16 @@ impl Supervisor {
         let working: Vec<RunningJob> =
             self.table().values_mut().filter_map(|entry| entry.working.take()).collect();
         let mut ending = futures_util::future::join_all(working.into_iter().map(|working| working.task));
-        if tokio::time::timeout(CLOSE_TIMEOUT, &mut ending).await.is_err() {
+        if tokio::time::timeout(self.node.extend(CLOSE_TIMEOUT), &mut ending).await.is_err() {
             tracing::info!(
                 "aborting the remaining crawls; their hosts become available when the leases expire"
             );
         }
-        let _ = tokio::time::timeout(RETURN_TIMEOUT, self.policy.hosts.return_turns(&self.node)).await;
+        let _ = tokio::time::timeout(
+            self.node.extend(RETURN_TIMEOUT),
+            self.policy.hosts.return_turns(&self.node),
+        )
+        .await;
         self.jobs.closing.cancel();
     }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::jobs::{FrontierName, JobId, Listing, Part};
 
-/// Priorities that one poll of a group reads at once.
+/// Settings that one poll of a group reads at once.
 const CONCURRENT_READS: usize = 16;
 
 /// The running jobs, by name.
@@ -31,14 +31,14 @@ impl Supervisor {
 
     /// Takes in a listing of `group`.
     pub(super) async fn admit(&self, group: u32, listing: &Listing) {
-        if self.note_due_times(group, listing) > MAX_RUNNING {
-            self.read_priorities(listing).await;
+        self.note_due_times(group, listing);
+        if self.read_zone().await {
+            self.read_settings(listing).await;
         }
         admission::admit(self.roster().values_mut(), MAX_RUNNING, Instant::now());
     }
 
-    /// Returns the number of jobs that are awake.
-    fn note_due_times(&self, group: u32, listing: &Listing) -> usize {
+    fn note_due_times(&self, group: u32, listing: &Listing) {
         let now = Instant::now();
         let table = self.table();
         let mut roster = self.roster();
@@ -48,7 +48,11 @@ impl Supervisor {
             job.is_backing_off = false;
         }
         for listed in listing.iter().filter(|it| it.is_running()) {
-            let job = roster.entry(listed.name.job().to_owned()).or_insert_with(|| Job::new(now));
+            let job = roster.entry(listed.name.job().to_owned()).or_insert_with(|| {
+                let mut job = Job::new(now);
+                job.refusal = Some("the node is reading its options".to_owned());
+                job
+            });
             job.note_due(group, listed.due_at);
         }
         roster.retain(|_, job| !job.due.is_empty());
@@ -60,24 +64,24 @@ impl Supervisor {
         for job in roster.values_mut() {
             job.wake_or_sleep(now);
         }
-        roster.values().filter(|job| job.phase != Phase::Asleep).count()
     }
 
-    async fn read_priorities(&self, listing: &Listing) {
+    async fn read_settings(&self, listing: &Listing) {
         let mut reads = Vec::new();
-        for job in listing.jobs() {
+        for job in listing.iter() {
             if self.phase(&job.name).is_some_and(|phase| phase != Phase::Asleep) {
-                reads.push(self.read_priority(&job.name, job.id));
+                reads.push(self.apply_settings(&job.name, job.id));
             }
         }
         stream::iter(reads).buffer_unordered(CONCURRENT_READS).collect::<()>().await;
     }
 
-    async fn read_priority(&self, name: &str, id: JobId) {
+    async fn apply_settings(&self, name: &FrontierName, id: JobId) {
         if let Ok(Some(settings)) = self.jobs.settings(name, id).await
-            && let Some(job) = self.roster().get_mut(name)
+            && let Some(job) = self.roster().get_mut(name.job())
         {
             job.priority = settings.priority;
+            job.refusal = self.refusal(&settings);
         }
     }
 
@@ -112,6 +116,9 @@ impl Supervisor {
             let Some(due_at) = job.due_at() else { return Some((SLEEPING, "nothing is due".to_owned())) };
             let wait = humantime::format_duration(Duration::from_secs((due_at - Instant::now()).as_secs()));
             return Some((SLEEPING, format!("nothing is due for {wait}")));
+        }
+        if let Some(refusal) = &job.refusal {
+            return Some((WAITING, refusal.clone()));
         }
         let reason = format!(
             "the node runs {MAX_RUNNING} jobs at once, and they take turns; a `priority` above {} goes sooner",

@@ -19,6 +19,11 @@ const LEASE_MS: u64 = 15_000;
 /// Poll interval for URLs that other nodes have queued or released.
 const POLL_MS: u64 = 500;
 
+/// The node lacks something that the job needs, which is no fault of the cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("this node leaves the job to the others")]
+pub(super) struct Declined;
+
 pub(super) struct Run {
     pub frontier: Frontier,
     pub job: String,
@@ -67,11 +72,11 @@ impl Run {
         if config.render.is_enabled && info.state == QueueState::Running {
             // Before this node takes any of the job's hosts.
             let checked = self.stop.run_until_cancelled(config.render.pool.check()).await;
-            checked.transpose().context("this node leaves the job to the others")?;
+            checked.transpose().context(Declined)?;
         }
         if info.state == QueueState::Running {
             let checked = self.stop.run_until_cancelled(config.extract.check_handlers()).await;
-            checked.transpose().context("this node leaves the job to the others")?;
+            checked.transpose().context(Declined)?;
         }
         if let Some(limit) = &mut config.network.transport.address_limit {
             self.watch.share_address_limit(limit);

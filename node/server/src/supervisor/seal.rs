@@ -80,7 +80,7 @@ impl Supervisor {
             tokio::time::sleep(READ_TIMEOUT_AT_STOP).await;
         };
         let consumer = tokio::select! {
-            found = timeout(READ_TIMEOUT, read) => found.ok()?.ok()??,
+            found = timeout(self.node.extend(READ_TIMEOUT), read) => found.ok()?.ok()??,
             () = stopped => return None,
         };
         // Another release may have something to migrate.

@@ -100,8 +100,11 @@ impl Supervisor {
             self.follow_shard(shard, of.clone(), leads);
             let is_orphan = leads && !self.known().heads.contains_key(&of.head);
             if is_orphan
-                && let Ok(Ok(found)) =
-                    timeout(ORPHAN_TIMEOUT, self.node.queue(of.head.0, &shard.name.job_queue())).await
+                && let Ok(Ok(found)) = timeout(
+                    self.node.extend(ORPHAN_TIMEOUT),
+                    self.node.queue(of.head.0, &shard.name.job_queue()),
+                )
+                .await
                 && found.is_none_or(|(found, _)| found.id != of.head.1)
             {
                 // The job was deleted. If this fails, the next listing still has the shard.
@@ -175,6 +178,10 @@ impl Supervisor {
 
     /// Whether this node should crawl a job or shard.
     pub(super) fn is_assigned(&self, id: JobId) -> bool {
+        // A node does not know which others have the job's zone and labels.
+        if self.jobs.known_settings(id).is_some_and(|settings| !settings.nodes.allows_all()) {
+            return true;
+        }
         self.known()
             .shards
             .get(&id)

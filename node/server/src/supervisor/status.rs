@@ -8,7 +8,7 @@ use dolomedes_sink::sink::SinkStatus;
 
 use super::{Supervisor, table::Entry};
 use crate::{
-    health::problems::{NO_SEED, SINK, found_by},
+    health::problems::{DISK, NO_SEED, SINK, found_by},
     jobs::Part,
 };
 
@@ -94,10 +94,16 @@ impl Supervisor {
     /// The records that wait for a sink on this node, and why seeds failed. The job may have reached other seeds.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
         let mut problems = Vec::from_iter(self.policy.problem(&self.node));
+        problems
+            .extend(self.disk_shortage().clone().map(|cause| found_by(self.node.number(), DISK, "", cause)));
         for entry in self.table().values() {
             let problem = |kind, cause| found_by(self.node.number(), kind, entry.name.job(), cause);
             let blocked = entry.blocked_sinks();
-            if blocked.is_empty() && entry.job_ended_at.is_some() && !entry.trouble.is_empty() {
+            if blocked.is_empty()
+                && !entry.has_declined
+                && entry.job_ended_at.is_some()
+                && !entry.trouble.is_empty()
+            {
                 // The run fails before it knows its sinks.
                 problems.push(problem(SINK, entry.trouble.clone()));
             }

@@ -51,6 +51,8 @@ pub(super) struct Entry {
     pub held: bool,
     /// The last run found that the spool does not match the frontier.
     pub is_rolled_back: bool,
+    /// Its last run has found that the node lacks a browser or a handler.
+    pub(super) has_declined: bool,
     /// When this node found that the job has ended.
     pub job_ended_at: Option<Instant>,
     pub trouble: String,

@@ -128,7 +128,10 @@ impl Timetable {
     }
 
     async fn listing(&self, group: u32) -> Option<Listing> {
-        timeout(LISTING_TIMEOUT, despite_election(|| self.jobs.poll_listing(group))).await.ok()?.ok()
+        timeout(self.jobs.node.extend(LISTING_TIMEOUT), despite_election(|| self.jobs.poll_listing(group)))
+            .await
+            .ok()?
+            .ok()
     }
 
     async fn pass(&self, group: u32, actions: &dyn Actions) {
@@ -144,7 +147,7 @@ impl Timetable {
         }
         let mut quiet = MAX_QUIET;
         for job in listing.jobs() {
-            match timeout(JOB_TIMEOUT, self.follow(job, actions)).await {
+            match timeout(self.jobs.node.extend(JOB_TIMEOUT), self.follow(job, actions)).await {
                 Ok(Ok(wait)) => quiet = quiet.min(wait),
                 Ok(Err(status)) if !matches!(status.code(), Code::Unavailable | Code::Unknown) => {
                     self.report(&job.name, job.id, Some(status.message().to_owned()));

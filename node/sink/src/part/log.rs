@@ -59,7 +59,8 @@ impl Block {
         self.bytes += next.bytes;
     }
 
-    pub(super) fn range(&self) -> FileRange {
+    /// Where it is.
+    pub fn range(&self) -> FileRange {
         FileRange { file: self.file.clone(), offset: self.at, bytes: self.bytes }
     }
 }

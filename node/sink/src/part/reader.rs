@@ -25,12 +25,13 @@ pub trait Source: Send + Sync {
     async fn report_damage(&self) {}
 }
 
-/// No source has some bytes intact.
+/// No source that answers has some bytes intact.
 #[derive(Debug, thiserror::Error)]
-#[error("`{file}` has no good copy at byte {at} ({})", causes.join("; "))]
+#[error("`{file}` {finding} at byte {at} ({})", causes.join("; "))]
 pub struct Unreadable {
     file: String,
     at: u64,
+    finding: &'static str,
     causes: Vec<String>,
 }
 
@@ -58,18 +59,20 @@ impl Reader {
         accept: impl Fn(Bytes) -> Option<T>,
     ) -> Result<T, Unreadable> {
         let mut causes = Vec::new();
+        let mut finding = "cannot be reached";
         for source in self.sources.clone() {
             match source.read(vec![range.clone()]).await.map(|mut data| data.pop().and_then(&accept)) {
                 Ok(Some(found)) => return Ok(found),
                 Ok(None) => {
                     source.report_damage().await;
+                    finding = "has no good copy";
                     causes.push(format!("{}: damaged or missing", source.name()));
                 }
                 Err(cause) => causes.push(format!("{}: {cause}", source.name())),
             }
             self.sources.rotate_left(1);
         }
-        Err(Unreadable { file: range.file, at: range.offset, causes })
+        Err(Unreadable { file: range.file, at: range.offset, finding, causes })
     }
 
     /// Reads the log from `offset`, far enough for `parse` to have two whole lines.

@@ -105,6 +105,12 @@ pub struct OptionalKeys {
     /// Its earlier record was lost with a node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub refetched: bool,
+    /// In a cluster: the node that fetched it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<u64>,
+    /// That node's zone.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// With `--metadata`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metadata: Option<dolomedes_rules::Metadata>,

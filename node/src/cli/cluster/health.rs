@@ -112,7 +112,7 @@ pub(in crate::cli) async fn fetch(client: &Client) -> Result<v1::HealthReply, Cl
             Err(status) => Err(status),
         }
     };
-    client.with_members(call).await
+    client.read(call).await
 }
 
 fn not_ready(summary: String) -> v1::HealthReply {

@@ -74,7 +74,7 @@ pub(super) async fn run(args: PlacementArgs) -> anyhow::Result<String> {
 
 /// `None` if the cluster is too old. The call needs a quorum.
 pub(super) async fn fetch(client: &Client) -> Result<Option<v1::PlacementStatus>, optional::Failed> {
-    optional::try_fetch("the placement", client.placement()).await
+    optional::try_fetch(client, "the placement", client.placement()).await
 }
 
 fn mode(status: &v1::PlacementStatus) -> &'static str {

@@ -6,6 +6,10 @@ use dolomedes_raft::{
     cluster::worker::is_worker,
     version::{self, FIRST_CLUSTER_VERSION},
 };
+use dolomedes_rpc::{
+    call,
+    ext::{DescribeNodesRequest, NodeView, node_views_client::NodeViewsClient},
+};
 use dolomedes_server::health::NO_QUORUM;
 use serde_json::{Value, json};
 
@@ -19,6 +23,8 @@ pub(super) struct Report {
     health: v1::HealthReply,
     /// `None` in a local status, or if the cluster is too old.
     placement: Option<v1::PlacementStatus>,
+    /// Of the nodes that answer and are new enough.
+    views: Vec<NodeView>,
     local: bool,
 }
 
@@ -30,8 +36,13 @@ impl Report {
                 "cannot get the cluster status; `--local --data-dir DIR` shows one node's view without a leader",
             )?,
         };
-        let placement = if local { Ok(None) } else { placement::fetch(client).await };
-        let health = optional::fetch("which nodes are up", super::health::fetch(client)).await;
+        let describe = |to| call!(to, NodeViewsClient.describe_nodes(DescribeNodesRequest::default()));
+        let (placement, health, views) = tokio::join!(
+            async { if local { Ok(None) } else { placement::fetch(client).await } },
+            optional::fetch(client, "which nodes are up", super::health::fetch(client)),
+            optional::fetch(client, "the round trips", client.read(describe)),
+        );
+        let views = views.map(|views| views.into_inner().nodes).unwrap_or_default();
         let mut health = health.unwrap_or_default();
         if placement.is_err() {
             health = super::health::confirm(client, health).await?;
@@ -47,7 +58,19 @@ impl Report {
                 _ => {}
             }
         }
-        Ok(Self { status, health, placement, local })
+        Ok(Self { status, health, placement, views, local })
+    }
+
+    fn view(&self, id: u64) -> Option<&NodeView> {
+        self.views.iter().find(|view| view.id == id)
+    }
+
+    fn zone(&self, id: u64) -> Option<&String> {
+        let placed = self.placement.iter().flat_map(|status| &status.nodes).find(|placed| placed.id == id);
+        placed
+            .map(|placed| &placed.zone)
+            .or(self.view(id).map(|view| &view.zone))
+            .filter(|zone| !zone.is_empty())
     }
 
     fn is_up(&self, id: u64) -> Option<bool> {
@@ -84,6 +107,11 @@ impl Report {
         let node = |node: &v1::Node| {
             let mut value = node_as_json(node);
             value["up"] = self.is_up(node.id).into();
+            let view = self.view(node.id);
+            value["zone"] = json!(self.zone(node.id));
+            value["labels"] = json!(view.map(|view| &view.labels));
+            value["round_trips_ms"] = json!(view.map(|view| &view.round_trips_ms));
+            value["unreachable_from"] = json!(view.map(|view| &view.unreachable_from));
             value
         };
         json!({
@@ -131,12 +159,15 @@ impl Report {
     fn node_line(&self, node: &v1::Node) -> String {
         let led = self.status.groups.iter().filter(|group| self.leader(group) == Some(node.id));
         let led: Vec<String> = led.map(|group| group.group.to_string()).collect();
-        let placed =
-            self.placement.iter().flat_map(|status| &status.nodes).find(|placed| placed.id == node.id);
+        let view = self.view(node.id);
         let notes = [
             max_cluster_version(node).map(|max| format!("{} (supports version {max})", release(node))),
-            placed.filter(|placed| !placed.zone.is_empty()).map(|placed| format!("zone {}", placed.zone)),
+            self.zone(node.id).map(|zone| format!("zone {zone}")),
+            view.map(|view| view.labels.join(" ")).filter(|labels| !labels.is_empty()),
             (!led.is_empty()).then(|| format!("leads {}", led.join(", "))),
+            view.and_then(round_trips),
+            view.filter(|view| !view.unreachable_from.is_empty())
+                .map(|_| "reached through a tunnel".to_owned()),
             node.draining.then(|| "draining".to_owned()),
             (self.is_up(node.id) == Some(false)).then(|| "down".to_owned()),
             (node.silent_ms > 2_000).then(|| format!("silent for {} s", node.silent_ms / 1_000)),
@@ -165,6 +196,15 @@ impl Report {
         let separator = if followers.is_empty() { "" } else { "; " };
         format!("  group {:<3} {state}{separator}{}{changing}", group.group, followers.join(", "))
     }
+}
+
+fn round_trips(view: &NodeView) -> Option<String> {
+    let (shortest, longest) = view.round_trips_ms.values().min().zip(view.round_trips_ms.values().max())?;
+    Some(if shortest == longest {
+        format!("round trip {longest} ms")
+    } else {
+        format!("round trips {shortest}-{longest} ms")
+    })
 }
 
 /// The role in JSON, where `worker` is any node without a replica.

@@ -3,7 +3,10 @@
 mod files;
 mod superseded;
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, bail, ensure};
 use dolomedes_items::FILE as ITEMS;
@@ -22,6 +25,7 @@ use self::files::Files;
 use super::{refresh, sinks::has_remote_sinks};
 use crate::cli::cluster::health;
 
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const PAGES: &str = "pages.jsonl";
 /// The files that combine the lines of all nodes.
 const COMBINED: [&str; 4] = [PAGES, ITEMS, dolomedes_items::GONE_FILE, dolomedes_sink::record::SKIPPED_FILE];
@@ -150,6 +154,7 @@ pub(super) async fn download(
     }
     locked.claim_for_export(name)?;
     let (mut files, mut missing) = (Files::new(out.clone())?, Vec::new());
+    let up: Vec<u64> = nodes.iter().filter(|(_, down)| down.is_none()).map(|(id, _)| *id).collect();
     for (id, down) in nodes {
         let received = match down.filter(|_| partial && parts.is_none()) {
             Some(why) => Err(why),
@@ -164,6 +169,9 @@ pub(super) async fn download(
             );
             missing.push((id, why));
         }
+    }
+    if job.is_none() {
+        add_copies(client, name, &up, &mut missing, &mut files).await?;
     }
     ensure!(
         job.is_none() || holders == handed_over(client, name).await?,
@@ -247,6 +255,30 @@ async fn handed_over(client: &Client, job: &str) -> anyhow::Result<Vec<v1::JobPa
     }
 }
 
+/// Adds what the nodes that are `up` have copied from the `missing` ones.
+async fn add_copies(
+    client: &Client,
+    name: &str,
+    up: &[u64],
+    missing: &mut [(u64, String)],
+    files: &mut Files,
+) -> anyhow::Result<()> {
+    let (origins, stored) = match copies::export_survivors(client, name, up).await {
+        Ok((origins, chunks)) => (origins, store(chunks, files).await?),
+        Err(error) => (Vec::new(), Err(error.to_string())),
+    };
+    for (node, why) in missing {
+        match &stored {
+            Ok(()) if origins.contains(node) => {
+                why.push_str("; a copy is exported in their place, which may lack the newest")
+            }
+            Ok(()) => {}
+            Err(cause) => *why += &format!("; not all copies could be read: {cause}"),
+        }
+    }
+    Ok(())
+}
+
 /// Downloads a node's files. The outer error is local; the inner one is the node's.
 async fn receive(
     client: &Client,
@@ -312,6 +344,7 @@ async fn store(
     files: &mut Files,
 ) -> anyhow::Result<Result<(), String>> {
     let before = files.lengths.clone();
+    let mut reported_at = Instant::now();
     let (mut last, mut is_copy) = (String::new(), false);
     loop {
         let v1::ExportChunk { file, data } = match stream.next().await.transpose() {
@@ -324,6 +357,10 @@ async fn store(
                 return Ok(Err(status.message().to_owned()));
             }
         };
+        if reported_at.elapsed() >= PROGRESS_INTERVAL {
+            reported_at = Instant::now();
+            eprintln!("exporting: {} so far", HumanBytes(files.lengths.values().sum()));
+        }
         if file != last {
             // A download is named after its content.
             is_copy = Path::new(&file).starts_with(dolomedes_sink::record::FILES_DIR)

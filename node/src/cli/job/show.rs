@@ -119,7 +119,12 @@ pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<
             let request =
                 DescribeJobRequest { with_all_nodes: is_idle, with_problems: true, ..with_nodes(name) };
             let Ok(shown) = fetch(client, request).await else { continue };
-            if is_idle && let Some(node) = shown.nodes.iter().find(|node| !node.idle_state.is_empty()) {
+            let is_open =
+                shown.nodes.iter().filter_map(|node| node.status.as_ref()).any(|status| status.working);
+            if is_idle
+                && !is_open
+                && let Some(node) = shown.nodes.iter().find(|node| !node.idle_state.is_empty())
+            {
                 note = format!("; {}: {}", node.idle_state, node.idle_reason);
             }
             let shown = JobView { times: None, ..shown };
@@ -232,7 +237,7 @@ pub(super) fn json(shown: &JobView) -> Value {
 
 /// After a call has timed out: the status, if the cluster as a whole does answer.
 async fn status_now(client: &Client) -> Option<v1::StatusReply> {
-    tokio::time::timeout(OUTAGE_TIMEOUT, client.status()).await.ok()?.ok()
+    tokio::time::timeout(client.extend(OUTAGE_TIMEOUT), client.status()).await.ok()?.ok()
 }
 
 /// The jobs of the groups that answer, and whether all do.
@@ -244,7 +249,7 @@ async fn available_jobs(client: &Client) -> anyhow::Result<(Vec<v1::Job>, bool)>
     let Some(status) = status_now(client).await else { return Err(error.into()) };
     let calls = status.groups.iter().skip(1).map(|&v1::Group { group, .. }| async move {
         let call = |to| call!(to, JobsClient.list_jobs(v1::ListJobsRequest { group }));
-        (group, tokio::time::timeout(OUTAGE_TIMEOUT, client.with_members(call)).await)
+        (group, tokio::time::timeout(client.extend(OUTAGE_TIMEOUT), client.with_members(call)).await)
     });
     let mut jobs = Vec::new();
     let mut is_whole = true;
@@ -263,8 +268,9 @@ async fn available_jobs(client: &Client) -> anyhow::Result<(Vec<v1::Job>, bool)>
 
 /// Also returns whether the list is whole.
 pub(super) async fn list(client: &Client, as_json: bool) -> anyhow::Result<(String, bool)> {
+    let (report, times) = (problems::fetch(client), times::fetch(client, ""));
     let (jobs, is_whole) = available_jobs(client).await?;
-    let (report, mut times) = tokio::join!(problems::fetch(client), times::fetch(client, ""));
+    let (report, mut times) = tokio::join!(report, times);
     let views = stream::iter(jobs).map(|job| {
         let times = times.remove(&job.name);
         brief(client, job, &report.problems, times)

@@ -12,12 +12,14 @@ use dolomedes_rpc::call;
 use crate::cli::optional;
 
 /// The times of the job `name`, or of all if that is empty. None are known to an older release, or while group 0 is unavailable.
-pub(super) async fn fetch(client: &Client, name: &str) -> BTreeMap<String, v1::JobTimes> {
-    let call = |to| call!(to, TimesClient.list_times(v1::ListTimesRequest { name: name.to_owned() }));
-    let Some(reply) = optional::fetch("the times of jobs", client.with_members(call)).await else {
-        return BTreeMap::new();
-    };
-    reply.into_inner().jobs.into_iter().map(|times| (times.name.clone(), times)).collect()
+pub(super) fn fetch(client: &Client, name: &str) -> impl Future<Output = BTreeMap<String, v1::JobTimes>> {
+    let request = v1::ListTimesRequest { name: name.to_owned() };
+    let reply = optional::start(client, "the times of jobs", move |to| {
+        call!(to, TimesClient.list_times(request.clone()))
+    });
+    async {
+        reply.await.unwrap_or_default().jobs.into_iter().map(|times| (times.name.clone(), times)).collect()
+    }
 }
 
 /// To the second.

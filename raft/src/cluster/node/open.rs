@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, atomic::AtomicBool};
 
-use dolomedes_netproto::peer::{Member, PeerClient, SNAPSHOT_RATE};
+use dolomedes_netproto::peer::{Member, PeerClient, SNAPSHOT_RATE, monitor::PathMonitor};
 use dolomedes_storage::{
     Error,
     directory::{DataDir, Identity},
@@ -27,6 +27,7 @@ use super::{
         idle_keys,
         node_config::NodeConfig,
         part, placement, rebuild, reclaim, secret, upgrade, view,
+        worker::is_worker,
     },
     ClusterError, ClusterOptions, ClusterStart, FIRST_NODE, Shared,
 };
@@ -114,6 +115,9 @@ async fn open(
         number: identity.node_id,
         cluster: identity.cluster,
         groups,
+        paths: PathMonitor::new(peers.clone(), &config.listen, is_worker(&options.version)),
+        findings: Mutex::default(),
+        summary: Mutex::default(),
         peers,
         options,
         heartbeats: Heartbeats::default(),
@@ -140,6 +144,7 @@ async fn open(
     bootstrap(&shared).await?;
     shared.refresh_from_rows()?;
     let background = vec![
+        tokio::spawn(shared.paths.clone().run()),
         tokio::spawn(heartbeat::run(shared.clone())),
         tokio::spawn(groups::supervise(shared.clone())),
         tokio::spawn(discovery::run(shared.clone(), seeds)),

@@ -1,4 +1,4 @@
-//! Balances leaders. Pure.
+//! Balances leaders among the nodes that are near a quorum. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +17,15 @@ pub(super) fn balance<'a>(
     // The groups that a node can hand over, last first, each with a possible successor.
     let transfers = |from: u64| {
         led.get(&from).into_iter().flatten().rev().flat_map(move |&(group, state)| {
-            let fits = move |to: &u64| *to != from && nodes.is_eligible(*to) && state.has_caught_up(*to);
+            let is_near_enough = move |to: &u64| !nodes.far.contains(to) || !nodes.is_eligible(from);
+            let fits = move |to: &u64| {
+                *to != from && is_near_enough(to) && nodes.is_eligible(*to) && state.has_caught_up(*to)
+            };
             state.voters.iter().copied().filter(fits).map(move |to| (group, state, to))
         })
     };
     let (eligible, others): (Vec<u64>, Vec<u64>) =
-        led.keys().rev().partition(|node| nodes.is_eligible(**node));
+        led.keys().rev().partition(|node| nodes.is_eligible(**node) && !nodes.far.contains(node));
     if let Some((group, _, to)) =
         others.into_iter().flat_map(transfers).min_by_key(|(.., to)| (count(*to), *to))
     {
@@ -48,4 +51,79 @@ pub(super) fn balance<'a>(
         }
     }
     None
+}
+
+/// The voters that need much longer than the best one to reach a quorum of `group_size`. A node that was `far` before must come
+/// clearly nearer, so that jitter moves no leader.
+pub(in crate::cluster) fn far_nodes(
+    round_trips_ms: &BTreeMap<u64, BTreeMap<u64, u32>>,
+    voters: &BTreeSet<u64>,
+    group_size: usize,
+    far: &BTreeSet<u64>,
+) -> BTreeSet<u64> {
+    const MARGIN_MS: u64 = 40;
+    let mut commit_ms = BTreeMap::new();
+    for node in voters {
+        let Some(measured) = round_trips_ms.get(node) else { continue };
+        let mut times: Vec<u32> =
+            voters.iter().filter_map(|voter| measured.get(voter).copied()).chain([0]).collect();
+        times.sort_unstable();
+        if let Some(ms) = times.get(group_size.min(voters.len()) / 2) {
+            commit_ms.insert(*node, u64::from(*ms));
+        }
+    }
+
+    let best = commit_ms.values().copied().min().unwrap_or(0);
+    let tolerance = best + MARGIN_MS;
+    commit_ms.retain(|node, ms| *ms - best > if far.contains(node) { tolerance / 2 } else { tolerance });
+    commit_ms.into_keys().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{DesiredState, NodeState, PlanRules},
+        *,
+    };
+
+    #[test]
+    fn a_voter_is_far_only_if_others_commit_much_sooner() {
+        // Between nodes 1 and 2, from both to node 3, whether that was far, and whether it is.
+        for (near, distant, was_far, is_far) in [
+            (0, 30, false, false),
+            (0, 30, true, true),
+            (0, 10, true, false),
+            (10, 150, false, true),
+            (220, 300, false, false),
+        ] {
+            let times = BTreeMap::from([
+                (1, [(2, near), (3, distant)].into()),
+                (2, [(1, near), (3, distant)].into()),
+                (3, [(1, distant), (2, distant)].into()),
+            ]);
+            let far = far_nodes(&times, &[1, 2, 3].into(), 3, &BTreeSet::from_iter(was_far.then_some(3)));
+            assert_eq!(far, BTreeSet::from_iter(is_far.then_some(3)), "{near} {distant} {was_far}");
+        }
+    }
+
+    #[test]
+    fn leaders_leave_a_far_node_and_do_not_return() {
+        let states = [1, 2, 3].map(|node| (node, NodeState { silent_ms: 0, wish: DesiredState::Any })).into();
+        let nodes = Nodes { states: &states, rules: &PlanRules::default(), far: &[3].into() };
+        let group = GroupState {
+            leader: Some(3),
+            voters: [1, 2, 3].into(),
+            behind: [(1, 0), (2, 0), (3, 0)].into(),
+            ..GroupState::default()
+        };
+        let mut groups = vec![group; 4];
+        for _ in 0..4 {
+            let Some(Step::MoveLeader { group, to }) = balance(nodes, (0..).zip(&groups)) else {
+                panic!("{groups:?}")
+            };
+            groups[group as usize].leader = Some(to);
+        }
+        assert_eq!(balance(nodes, (0..).zip(&groups)), None);
+        assert_eq!(Vec::from_iter(groups.iter().filter_map(|group| group.leader)), [2, 1, 2, 1]);
+    }
 }

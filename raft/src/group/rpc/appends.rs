@@ -4,7 +4,10 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dolomedes_netproto::peer::{PeerError, PeerStream, Transport};
+use dolomedes_netproto::{
+    deadline,
+    peer::{PeerError, PeerStream, Transport},
+};
 use futures_util::{Stream, StreamExt, stream};
 use openraft::{
     base::{BoxFuture, BoxStream},
@@ -65,9 +68,14 @@ impl Appends {
         Self { group, target, transport, stream: None, acknowledged: None, outdated, refusals, stamper }
     }
 
+    /// The timeout while so many bytes are in flight.
+    fn deadline(&self, bytes: usize) -> Duration {
+        deadline::extend(DEADLINE, self.transport.round_trip(self.target)) + deadline::sending_time(bytes)
+    }
+
     async fn open(&self) -> Result<PeerStream, RPCError<Types>> {
         let opening = self.transport.open(self.target, wire::encode_opening(self.group));
-        match timeout(DEADLINE, opening).await {
+        match timeout(self.deadline(0), opening).await {
             Ok(opened) => {
                 if matches!(&opened, Err(PeerError::Refused { detail, .. }) if detail == NEEDS_SNAPSHOT) {
                     self.refusals.send_replace(());
@@ -177,12 +185,13 @@ where
         };
         let frame = wire::encode_append(&request, self.home.stamper.tell());
         let bytes = frame.len();
-        match timeout(DEADLINE, pipe.sender.send(frame)).await {
+        let limit = self.home.deadline(self.bytes + bytes);
+        match timeout(limit, pipe.sender.send(frame)).await {
             Ok(Ok(())) => {}
             Ok(Err(mpsc::error::SendError(_))) => return Err(self.home.broken("the stream has ended")),
             Err(_) => return Err(self.home.broken("sending timed out")),
         }
-        self.flights.push_back((Instant::now() + DEADLINE, bytes));
+        self.flights.push_back((Instant::now() + limit, bytes));
         self.bytes += bytes;
         Ok(())
     }

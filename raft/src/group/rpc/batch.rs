@@ -84,6 +84,10 @@ impl Transport for Batching {
         self.transport.cluster_version()
     }
 
+    fn round_trip(&self, node: NodeNumber) -> Duration {
+        self.transport.round_trip(node)
+    }
+
     fn is_gone(&self, node: NodeNumber) -> Pending<bool> {
         self.transport.is_gone(node)
     }

@@ -77,7 +77,8 @@ impl Failover {
         let others = voters.iter().filter(|voter| **voter != own && **voter != dead);
         let longer = others.map(|voter| self.comes_before(*voter, own, &asked));
         let before = join_all(longer).await.into_iter().filter(|before| *before).count();
-        sleep(CANDIDATE_DELAY * u32::try_from(before).unwrap_or(u32::MAX)).await;
+        let turn = CANDIDATE_DELAY + 2 * self.contact.round_trip();
+        sleep(turn * u32::try_from(before).unwrap_or(u32::MAX)).await;
         if self.follows(dead) {
             tracing::info!(group = self.group, dead, "the leader's process has exited; starting an election");
             // Fails only if the group has failed.

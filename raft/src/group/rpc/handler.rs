@@ -33,7 +33,6 @@ use super::{
     receive::{Transfer, remove_chunks},
     wire::{self, Chunk, Install, Received, Request},
 };
-
 use crate::command::LogTime;
 
 /// Requests in flight per stream. This exceeds openraft's own limit.
@@ -150,7 +149,7 @@ pub(in crate::group) struct Endpoint {
     /// Held for reading by every request with entries until it is answered.
     gate: Arc<RwLock<()>>,
     discarded: Discarded,
-    election: Election,
+    pub(in crate::group) election: Election,
     /// Off while the disk is stalled.
     switch: LeadershipSwitch,
     /// One stream per peer: a new one replaces the one before.
@@ -243,7 +242,10 @@ impl Endpoint {
                 }
                 Ok(wire::encode_appended(&answer))
             }
-            Request::Vote(request) => Self::voted(self.raft.vote(request).await),
+            Request::Vote(request) => {
+                self.election.on_vote_request(&request);
+                Self::voted(self.raft.vote(request).await)
+            }
             Request::PreVote(_) if self.election.is_in_progress() => Err(IN_PROGRESS.to_owned()),
             Request::PreVote(request) => Self::voted(self.raft.pre_vote(request).await),
             Request::Transfer(request) => {

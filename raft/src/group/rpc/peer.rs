@@ -103,7 +103,7 @@ impl Peer {
         } else {
             transport.call(*target, Lane::Control, request, deadline)
         };
-        let answer: Bytes = call.await.map_err(failed)?;
+        let answer: Bytes = timeout::waived(call).await.map_err(failed)?;
         read(&answer).map_err(|error| NetworkError::from_string(format!("node {target}: {error}")).into())
     }
 }
@@ -124,11 +124,11 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let beginning = request.prev_log_id.is_none();
         let request = Request::Append(request, self.appends.stamper.tell());
-        let answer = self.ask(&request, option.hard_ttl(), wire::decode_appended).await?;
+        let answer = self.ask(&request, self.peers.contact.heartbeat_timeout, wire::decode_appended).await?;
         let answer = AppendEntriesResponse::from(answer);
         if beginning && answer.is_conflict() {
             // Nothing can conflict with the beginning of the log, and openraft relies on it.
@@ -158,7 +158,8 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        timeout::waived(self.ask(&Request::Vote(request), VOTE_TIMEOUT, wire::decode_voted)).await
+        self.peers.election.on_vote_request(&request);
+        self.ask(&Request::Vote(request), VOTE_TIMEOUT, wire::decode_voted).await
     }
 
     async fn pre_vote(

@@ -114,6 +114,10 @@ impl Recorder {
         // The end of a redirect is no failure.
         let class =
             if end == End::Retired { Class::Redirect } else { end.outcome().class(end.error().is_some()) };
+        if let Frontier::Cluster(shared) = &self.frontier {
+            draft.optional.node = Some(shared.node.number());
+            draft.optional.zone = shared.zone.to_string();
+        }
         let line = line(draft);
         Visited {
             record: Some(Recorded {

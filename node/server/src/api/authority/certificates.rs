@@ -98,13 +98,13 @@ impl Rotation {
     }
 
     async fn fetch_and_install(&self) -> Result<u64, Status> {
-        let changing = timeout(CALL_TIMEOUT, self.changing.lock()).await;
+        let changing = timeout(self.api.node.extend(CALL_TIMEOUT), self.changing.lock()).await;
         let _changing = changing.map_err(|_| Status::unavailable("it is still changing its credentials"))?;
         let key = self.authority.public_key().map_err(|error| Status::internal(error.to_string()))?;
         let here = |group, _| async move { self.credentials(&group, &key).await };
         let there = there!(CertificatesClient.get_credentials);
         let asking = self.api.rpc.serve(META, Request::new(v1::GetCredentialsRequest {}), here, there);
-        let reply = timeout(CALL_TIMEOUT, asking).await;
+        let reply = timeout(self.api.node.extend(CALL_TIMEOUT), asking).await;
         let reply =
             reply.map_err(|_| Status::unavailable("it cannot reach the leader of group 0"))??.into_inner();
         let record = Record::from_bytes(&reply.record).map_err(Status::internal)?;
@@ -143,7 +143,7 @@ impl Rotation {
         };
         // `holders` includes this node, so it is not empty.
         let first = futures_util::future::select_ok(holders.iter().copied().map(ask).map(Box::pin));
-        match timeout(CALL_TIMEOUT, first).await {
+        match timeout(self.api.node.extend(CALL_TIMEOUT), first).await {
             Ok(Ok((ca, _))) => Ok(ca),
             _ => Err(missing()),
         }

@@ -102,7 +102,7 @@ impl Rotation {
         let there = there!(CertificatesClient.sync_credentials);
         let request = Request::new(v1::SyncCredentialsRequest {});
         let syncing = self.api.rpc.serve_on(node, request, |_| self.clone().sync(), there);
-        match tokio::time::timeout(SYNC_TIMEOUT, syncing).await {
+        match tokio::time::timeout(self.api.node.extend(SYNC_TIMEOUT), syncing).await {
             Ok(Ok(reply)) if reply.get_ref().revision >= revision => Ok(()),
             Ok(Ok(_)) => Err("it has installed older credentials".to_owned()),
             Ok(Err(status)) => Err(status.message().to_owned()),

@@ -96,7 +96,7 @@ impl ExplainService {
         let searches = self.api.node.members().into_keys().map(|node| async move {
             let request =
                 Request::new(v1::SearchNodeRequest { name: name.clone(), url: url.to_owned(), node });
-            let cause = match timeout(SEARCH_TIMEOUT, self.search_node(request)).await {
+            let cause = match timeout(self.api.node.extend(SEARCH_TIMEOUT), self.search_node(request)).await {
                 Ok(Ok(reply)) => match serde_json::from_str(&reply.get_ref().evidence) {
                     Ok(found) => return Ok(found),
                     Err(error) => error.to_string(),

@@ -48,7 +48,12 @@ impl RoundService {
         };
         let counts = head.state.groups().into_iter().map(|shard| async move {
             let request = Request::new(v1::ShowRoundRequest { name: shard_name(job, shard) });
-            timeout(SHARD_TIMEOUT, self.show_round(request)).await.ok()?.ok()?.into_inner().over_host_budget
+            timeout(self.0.node.extend(SHARD_TIMEOUT), self.show_round(request))
+                .await
+                .ok()?
+                .ok()?
+                .into_inner()
+                .over_host_budget
         });
         Ok(join_all(counts).await.into_iter().sum())
     }

@@ -78,6 +78,7 @@ pub(super) async fn add(
     let ((messages, rejected), new_sites) =
         tokio::task::spawn_blocking(prepare).await.map_err(|error| Status::internal(error.to_string()))?;
     let frontier = Frontier::Cluster(Shared {
+        zone: Default::default(),
         node: service.0.node.clone(),
         group: group.number(),
         name: info.name.clone(),
@@ -85,7 +86,7 @@ pub(super) async fn add(
         shard: None,
         hosts: None,
     });
-    tokio::time::timeout(STORE_TIMEOUT, sites::store(&frontier, &name, new_sites))
+    tokio::time::timeout(service.0.node.extend(STORE_TIMEOUT), sites::store(&frontier, &name, new_sites))
         .await
         .map_err(|_| Status::unavailable("the cluster has no leader; try again"))?
         .map_err(|error| Status::unavailable(format!("{error:#}")))?;

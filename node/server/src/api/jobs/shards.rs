@@ -69,7 +69,7 @@ pub(super) async fn find_ended(
     let ask = |group: &u32| {
         let query =
             Query { find: Some(fingerprint.into()), ..Query::of(shard_name(&queue_name(job), *group)) };
-        timeout(TIMEOUT, node.shard_report(*group, query))
+        timeout(node.extend(TIMEOUT), node.shard_report(*group, query))
     };
     let mut answers: FuturesUnordered<_> = groups.iter().map(ask).collect();
     while let Some(answer) = answers.next().await {
@@ -90,7 +90,7 @@ impl JobService {
             .filter(|entry| !entry.is_unavailable && entry.summary.counters().ready > 0);
         let shown = with_work.map(|entry| {
             timeout(
-                TIMEOUT,
+                self.0.node.extend(TIMEOUT),
                 self.show_job(Request::new(v1::ShowJobRequest { name: shard_name(job, entry.group) })),
             )
         });

@@ -78,7 +78,9 @@ impl Copies {
 
     /// The queues of the groups that answer within `limit`, with their counters. A shard needs its job's group too.
     async fn available(&self, limit: Duration) -> Vec<(Queue, Counters)> {
-        let poll = |group| timeout(limit, despite_election(move || self.jobs.poll_listing(group)));
+        let poll = |group| {
+            timeout(self.jobs.node.extend(limit), despite_election(move || self.jobs.poll_listing(group)))
+        };
         let listings = join_all(self.jobs.node.queue_groups().map(poll)).await;
         let listings: Vec<Listing> = listings.into_iter().flatten().flatten().collect();
         let heads: BTreeSet<&str> =
@@ -202,7 +204,10 @@ impl Copies {
         }
         let calls = orders.into_iter().map(|(node, mut orders)| {
             orders.truncate(MAX_ORDERS);
-            timeout(NODE_TIMEOUT, self.update_copies(Request::new(v1::UpdateCopiesRequest { node, orders })))
+            timeout(
+                self.jobs.node.extend(NODE_TIMEOUT),
+                self.update_copies(Request::new(v1::UpdateCopiesRequest { node, orders })),
+            )
         });
         // The next round repeats a lost order.
         join_all(calls).await;

@@ -10,8 +10,10 @@ mod read;
 pub(crate) mod records;
 mod scrub;
 mod service;
+mod slices;
 mod store;
 mod survey;
+mod survivors;
 
 use std::{
     collections::BTreeMap,
@@ -25,10 +27,13 @@ use tokio::{
     time::Instant,
 };
 
-pub use self::read::{MAX_REPLY_BYTES, list};
 pub(crate) use self::{
     read::reader,
     store::{DIR, copy_dir, save_record, saved_record},
+};
+pub use self::{
+    read::{MAX_REPLY_BYTES, list},
+    survivors::export_survivors,
 };
 use super::Store;
 use crate::jobs::{Catalog, JobId, Part};

@@ -1,21 +1,33 @@
 //! Reads a part from the nodes that have it, for a member or for a client.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
-use dolomedes_netproto::wire::{
-    Client, ClientError, Connection,
-    v1::{self, copies_client::CopiesClient, copies_server::Copies as _},
+use dolomedes_netproto::{
+    deadline::sending_time,
+    wire::{
+        Client, ClientError, Connection,
+        v1::{self, copies_client::CopiesClient, copies_server::Copies as _},
+    },
 };
 use dolomedes_sink::part::{Reader, Source};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Status};
 
-use super::{Copies, plan::View};
+use super::{Copies, plan::View, slices};
 
 /// Leaves room for a batch of blocks that ends with the longest line.
 pub const MAX_REPLY_BYTES: usize = crate::rpc::MAX_FORWARDED_BYTES;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pauses before the only copy is asked again in the middle of a transfer. A tunnel returns within them.
+const RETRY_DELAYS_S: [u64; 4] = [1, 2, 4, 8];
 /// How long a reader waits for the last records of a job that has stopped.
 const WRITING_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,6 +78,33 @@ pub async fn list(
 struct OnNode<C> {
     caller: C,
     request: v1::ReadPartRequest,
+    is_only_copy: bool,
+    /// The size of the next call. It is 0 until a call has succeeded, and after a failure.
+    slice_bytes: AtomicU64,
+}
+
+impl<C: Caller> OnNode<C> {
+    async fn read_slice(&self, ranges: Vec<v1::FileRange>) -> Result<Vec<Bytes>, String> {
+        let bytes: u64 = ranges.iter().map(|range| range.bytes).sum();
+        let request = v1::ReadPartRequest { ranges, ..self.request.clone() };
+        let limit = self.slice_bytes.swap(0, Relaxed);
+        let mut delays = RETRY_DELAYS_S.into_iter().filter(|_| self.is_only_copy && limit > 0);
+        loop {
+            let started = Instant::now();
+            let cause =
+                match timeout(READ_TIMEOUT + sending_time(bytes as usize), self.caller.call(request.clone()))
+                    .await
+                {
+                    Ok(Ok(reply)) => {
+                        self.slice_bytes.store(slices::next_limit(limit, bytes, started.elapsed()), Relaxed);
+                        return Ok(reply.data);
+                    }
+                    Ok(Err(cause)) => cause,
+                    Err(_) => return Err("it does not answer".to_owned()),
+                };
+            sleep(Duration::from_secs(delays.next().ok_or(cause)?)).await;
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -75,8 +114,16 @@ impl<C: Caller> Source for OnNode<C> {
     }
 
     async fn read(&self, ranges: Vec<v1::FileRange>) -> Result<Vec<Bytes>, String> {
-        let call = self.caller.call(v1::ReadPartRequest { ranges, ..self.request.clone() });
-        Ok(timeout(READ_TIMEOUT, call).await.map_err(|_| "it does not answer")??.data)
+        let mut contents = vec![Vec::new(); ranges.len()];
+        let mut left: VecDeque<_> = ranges.into_iter().enumerate().collect();
+        while !left.is_empty() {
+            let (numbers, slice) =
+                slices::take(&mut left, self.slice_bytes.load(Relaxed).max(slices::MIN_BYTES));
+            for (number, data) in numbers.into_iter().zip(self.read_slice(slice).await?) {
+                contents[number].extend_from_slice(&data);
+            }
+        }
+        Ok(contents.into_iter().map(Bytes::from).collect())
     }
 
     async fn report_damage(&self) {
@@ -89,14 +136,16 @@ impl<C: Caller> Source for OnNode<C> {
     }
 }
 
-fn source(caller: &impl Caller, id: &v1::PartId, node: u64) -> Arc<dyn Source> {
+fn source(caller: &impl Caller, id: &v1::PartId, node: u64, is_only_copy: bool) -> Arc<dyn Source> {
     let request = v1::ReadPartRequest { node, id: Some(id.clone()), ..Default::default() };
-    Arc::new(OnNode { caller: caller.clone(), request })
+    Arc::new(OnNode { caller: caller.clone(), request, is_only_copy, slice_bytes: AtomicU64::new(0) })
 }
 
 /// Reads as much of a part as the nodes that answer have.
 pub(crate) fn reader(caller: &impl Caller, view: &View) -> Reader {
-    let sources = view.ranked().iter().map(|copy| source(caller, &view.id(), copy.node)).collect();
+    let copies = view.ranked();
+    let sources =
+        copies.iter().map(|copy| source(caller, &view.id(), copy.node, copies.len() == 1)).collect();
     let mut reader = Reader::new(sources, view.best());
     if let Some(end) = view.record.end {
         reader.limit = end.sequence;
@@ -111,7 +160,7 @@ impl Copies {
         id: &v1::PartId,
         nodes: impl IntoIterator<Item = u64>,
     ) -> Vec<Arc<dyn Source>> {
-        nodes.into_iter().map(|node| source(self, id, node)).collect()
+        nodes.into_iter().map(|node| source(self, id, node, false)).collect()
     }
 
     /// The parts of a job. Unless it is running, waits for their last records.

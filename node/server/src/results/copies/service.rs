@@ -1,6 +1,9 @@
 //! The gRPC service for the [copies of results](super).
 
-use dolomedes_netproto::wire::v1::{self, copies_client::CopiesClient, copies_server::Copies as CopiesApi};
+use dolomedes_netproto::{
+    peer::PeerConnection,
+    wire::v1::{self, copies_client::CopiesClient, copies_server::Copies as CopiesApi},
+};
 use dolomedes_raft::cluster::META;
 use dolomedes_sink::part::Source as _;
 use tonic::{Request, Status};
@@ -8,7 +11,7 @@ use tonic::{Request, Status};
 use crate::{
     jobs::{job_of, spec::check_name},
     results::copies::{Copies, MAX_REPLY_BYTES, SINCE},
-    rpc::{Answer, there},
+    rpc::{Answer, Traffic, there},
 };
 
 const FEATURE: &str = "copying results";
@@ -45,7 +48,9 @@ impl CopiesApi for Copies {
         self.store.rpc.serve_on(request.get_ref().node, request, here, there!(CopiesClient.list_stored)).await
     }
 
-    async fn read_part(&self, request: Request<v1::ReadPartRequest>) -> Answer<v1::ReadPartReply> {
+    async fn read_part(&self, mut request: Request<v1::ReadPartRequest>) -> Answer<v1::ReadPartReply> {
+        let is_remote = request.extensions().get::<PeerConnection>().is_some();
+        request.extensions_mut().insert(Traffic::Bulk);
         let here = |v1::ReadPartRequest { id, ranges, verify, .. }| async move {
             let id = checked(id)?;
             if ranges.iter().map(|range| range.bytes).fold(0, u64::saturating_add) > MAX_REPLY_BYTES as u64 {
@@ -59,7 +64,15 @@ impl CopiesApi for Copies {
             }
             Ok(v1::ReadPartReply { data: disk.read(ranges).await.map_err(Status::unavailable)? })
         };
-        self.store.rpc.serve_on(request.get_ref().node, request, here, there!(CopiesClient.read_part)).await
+        let reply = self
+            .store
+            .rpc
+            .serve_on(request.get_ref().node, request, here, there!(CopiesClient.read_part))
+            .await?;
+        if is_remote {
+            self.store.node.peers().pace(reply.get_ref().data.iter().map(|data| data.len()).sum()).await;
+        }
+        Ok(reply)
     }
 
     async fn update_copies(

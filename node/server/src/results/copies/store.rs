@@ -12,7 +12,7 @@ use std::{
 use anyhow::Context as _;
 use dolomedes_netproto::wire::v1;
 use dolomedes_sink::{
-    part::{Disk, Reader, Unreadable},
+    part::{Block, Disk, Entry, Reader, Source as _, Unreadable},
     sink::CommittedOffsets,
 };
 use prost::Message as _;
@@ -31,6 +31,8 @@ use crate::{
 pub(crate) const DIR: &str = "copies";
 /// The record of a part that has ended, for readers without a quorum.
 const RECORD: &str = "record";
+/// A pull stores what it has after this much, which is half a minute on the slowest link.
+const STORE_BYTES: u64 = 2 << 20;
 /// How long a part is left alone after a failed pull.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Failed reads in a row that are repeated at once and not reported. A source that restarts fails the pull in progress, and
@@ -242,18 +244,46 @@ impl Copies {
             // A turn for each batch, so that a large part does not hold up those of running jobs.
             let _turn = self.store.copying.pulls.acquire().await?;
             let Some(entries) = reader.entries(&mut position).await? else { return Ok(()) };
-            let bytes = entries.iter().map(|entry| entry.data_bytes()).sum();
-            let (blocks, data) = reader.content(&entries).await?;
-            let store = move |disk: &Disk| {
-                if !disk.0.exists() {
-                    dolomedes_storage::private::create_dir(&disk.0)?;
+            let mut blocks = Vec::new();
+            let mut bytes = 0;
+            for block in entries.iter().flat_map(|entry| &entry.blocks) {
+                if bytes >= STORE_BYTES {
+                    self.pull_blocks(reader, disk, std::mem::take(&mut blocks), Vec::new()).await?;
+                    bytes = 0;
                 }
-                check_room(&disk.0, bytes)?;
-                Ok(disk.store(&blocks, &data, &entries)?)
-            };
-            on_disk(disk, store).await?;
-            self.store.copying.pace(bytes).await;
+                bytes += block.bytes;
+                blocks.push(block.clone());
+            }
+            self.pull_blocks(reader, disk, blocks, entries).await?;
         }
+    }
+
+    /// Stores `blocks` and then `entries`. It does not fetch the blocks that an interrupted pull has left.
+    async fn pull_blocks(
+        &self,
+        reader: &mut Reader,
+        disk: &Disk,
+        blocks: Vec<Block>,
+        entries: Vec<Entry>,
+    ) -> anyhow::Result<()> {
+        let bytes = blocks.iter().map(|block| block.bytes).sum();
+        let mut data = disk.read(blocks.iter().map(Block::range).collect()).await.unwrap_or_default();
+        let intact = blocks.iter().zip(&data).take_while(|(block, data)| block.matches(data)).count();
+        data.truncate(intact);
+        for content in reader.each_block(&blocks[intact..]).await {
+            data.push(content?);
+        }
+
+        let store = move |disk: &Disk| {
+            if !disk.0.exists() {
+                dolomedes_storage::private::create_dir(&disk.0)?;
+            }
+            check_room(&disk.0, bytes)?;
+            Ok(disk.store(&blocks, &data, &entries)?)
+        };
+        on_disk(disk, store).await?;
+        self.store.copying.pace(bytes).await;
+        Ok(())
     }
 }
 

@@ -197,7 +197,7 @@ impl Copies {
     /// See [`View::committed`].
     pub(super) async fn committed(&self, part: Part) -> u64 {
         let read = || self.jobs.node.consumer(part.job.0, worker(part.origin, part.job));
-        match timeout(NODE_TIMEOUT, despite_election(read)).await {
+        match timeout(self.jobs.node.extend(NODE_TIMEOUT), despite_election(read)).await {
             Ok(Ok(consumer)) => consumer.map_or(0, |consumer| consumer.judged_upto),
             _ => u64::MAX,
         }
@@ -232,9 +232,11 @@ impl Copies {
         let jobs: Vec<String> = queues.iter().map(|queue| queue.name.to_string()).collect();
         let mut calls = Vec::new();
         for &node in members.keys() {
-            if self.jobs.node.silent(node) < MAX_SILENCE && !jobs.is_empty() {
+            if self.jobs.node.silent(node) < self.jobs.node.extend(MAX_SILENCE) && !jobs.is_empty() {
                 let request = Request::new(v1::ListStoredRequest { node, jobs: jobs.clone(), verify });
-                calls.push(async move { (node, timeout(NODE_TIMEOUT, self.list_stored(request)).await) });
+                calls.push(async move {
+                    (node, timeout(self.jobs.node.extend(NODE_TIMEOUT), self.list_stored(request)).await)
+                });
             }
         }
         let mut disks = BTreeMap::new();

@@ -284,6 +284,7 @@ fn add_ended(parts: &mut Vec<v1::JobPart>, views: &[View], holder: u64) {
 /// Waits until the node either answers or counts as down, so that a slow answer does not cost its records.
 async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
+    let mut limit = client.extend(PROBE_TIMEOUT);
     loop {
         let status = client.status().await?;
         if !status.nodes.iter().any(|known| known.id == node && known.silent_ms < GONE_MS) {
@@ -300,9 +301,11 @@ async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
             return Ok(Fate::Lost("every other node is a worker, draining or down"));
         }
         let probe = |to| call!(to, ProblemsClient.node_problems(v1::NodeProblemsRequest { node }));
-        if let Ok(Ok(_)) = tokio::time::timeout(PROBE_TIMEOUT, client.with_members(probe)).await {
+        if let Ok(Ok(_)) = tokio::time::timeout(limit, client.with_members(probe)).await {
             return Ok(Fate::HandOver(receivers));
         }
+        // Its heartbeats go on, so it may be busy or far from the member that is asked.
+        limit *= 2;
         ensure!(
             Instant::now() < deadline,
             "node {node} sends heartbeats but answers no call, so it cannot hand over its records; pass --refetch to remove it anyway"
