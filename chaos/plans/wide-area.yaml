@@ -1,5 +1,5 @@
 about: run three regions and a worker behind NAT, kill leaders and cut off a region
-scenarios: [S14, S18]
+scenarios: [S18]
 pages: 20
 steps:
   # The voters are 200 to 280 ms apart, and the worker is 460 to 540 ms from them.

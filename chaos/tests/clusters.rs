@@ -91,6 +91,17 @@ fn groups_that_move_keep_the_promises() {
 }
 
 #[test]
+fn distant_nodes_keep_the_promises() {
+    let mut coverage = Coverage::default();
+    for seed in 1..=10 {
+        let ended = cluster::run_layout(Layout::WideArea, seed, Sabotage::None, &Faults::default()).unwrap();
+        assert_eq!(ended.violation, None, "seed {seed}");
+        coverage.add(&ended.coverage);
+    }
+    assert!(coverage.0.contains_key("nodes that only dial out"), "{coverage}");
+}
+
+#[test]
 fn shards_keep_the_promises() {
     let run = |seed| cluster::run_layout(Layout::Shards, seed, Sabotage::None, &Faults::default()).unwrap();
     let mut coverage = Coverage::default();

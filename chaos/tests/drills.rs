@@ -40,6 +40,11 @@ fn a_frozen_leader_resumes_safely() {
 }
 
 #[test]
+fn distant_voters_survive_a_broken_link() {
+    is_kept(&[concat!(env!("CARGO_MANIFEST_DIR"), "/tests/distant.yaml")]);
+}
+
+#[test]
 fn a_leader_that_is_cut_off_is_replaced() {
     is_kept(&["leader-cut-off"]);
 }

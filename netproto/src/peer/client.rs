@@ -231,7 +231,11 @@ impl PeerClient {
     /// The round trip to the farthest peer.
     #[doc(hidden)]
     pub fn longest_round_trip(&self) -> Duration {
-        self.inner.book().values().map(|entry| entry.path.round_trip()).max().unwrap_or_default()
+        self.max_over_paths(Path::round_trip)
+    }
+
+    pub(super) fn max_over_paths(&self, time: impl Fn(&Path) -> Duration) -> Duration {
+        self.inner.book().values().map(|entry| time(&entry.path)).max().unwrap_or_default()
     }
 
     /// A channel to the API of a peer, which takes the same route as the lanes. `None` if its address is unknown or malformed.

@@ -38,6 +38,8 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// When an address is tried again while a tunnel works.
 const RECHECK: Backoff = Backoff::from_millis(2_000, 30_000);
+/// Between two probes of a peer that does not answer on any route.
+const RETRY: Backoff = Backoff::from_millis(100, 10_000);
 /// Relays that are tried at once.
 const MAX_RELAYS: usize = 3;
 
@@ -95,7 +97,7 @@ impl PathMonitor {
             reply.wants_tunnels = state.reply.is_none() || !state.route.is_direct();
             reply.is_blocked = state.is_blocked;
             if state.reply.is_none() {
-                path.doubted.notify_one();
+                path.heard.notify_one();
             }
         }
         reply.encode_to_vec().into()
@@ -141,6 +143,19 @@ impl PathMonitor {
         self.possible_voters().map(|(node, peer)| (node, peer.round_trip.as_millis() as u32)).collect()
     }
 
+    /// The longest of those.
+    pub fn distance(&self) -> Duration {
+        self.peers.max_over_paths(|path| {
+            let state = path.state();
+            state
+                .reply
+                .as_ref()
+                .filter(|reply| !reply.is_worker)
+                .and(state.round_trips.shortest())
+                .unwrap_or_default()
+        })
+    }
+
     /// The peers that may vote and cannot connect to this node's address.
     pub fn blocked_peers(&self) -> Vec<NodeNumber> {
         self.possible_voters().filter(|(_, peer)| peer.is_blocked).map(|(node, _)| node).collect()
@@ -183,12 +198,20 @@ impl PathMonitor {
         let mut offering = None;
         let mut wanted_tunnels = false;
         let mut recheck = Recheck::default();
+        let mut retry = RETRY;
         loop {
-            let reply = self.check(&peer).await;
-            let is_rarely_called = self.is_worker && reply.as_ref().is_some_and(|reply| reply.is_worker);
+            let Some(reply) = self.check(&peer).await else {
+                sleep(SHORT_INTERVAL).await;
+                if peer.path.route().is_direct() {
+                    let _ = timeout(retry.next_delay(), peer.path.heard.notified()).await;
+                }
+                continue;
+            };
+            retry = RETRY;
+            let is_rarely_called = self.is_worker && reply.is_worker;
             let mut is_changing = !peer.path.state().round_trips.is_steady();
 
-            if let Some(reply) = reply.filter(|_| !is_rarely_called) {
+            if !is_rarely_called {
                 // A peer also asks once when it has just not yet probed this node.
                 if reply.wants_tunnels && wanted_tunnels && offering.is_none() {
                     let offers = tunnel::keep_offering(peer.tunnels.clone(), self.own_port.clone());
@@ -216,14 +239,16 @@ impl PathMonitor {
     async fn check(&self, peer: &Entry) -> Option<ProbeReply> {
         let path = &peer.path;
         let bytes = path.bytes();
-        if let Some((reply, round_trip)) = probe(&peer.control).await {
+        // A firewall may refuse new connections while it lets the old ones go on.
+        let is_in_doubt = std::mem::take(&mut path.state().has_failed_to_connect) && path.route().is_direct();
+        let is_closed = is_in_doubt && !works(peer, Route::Direct).await;
+        if !is_closed && let Some((reply, round_trip)) = probe(&peer.control).await {
             path.record_round_trip(round_trip);
             path.state().reply = Some(reply.clone());
             return Some(reply);
         }
 
-        path.doubted.notify_one();
-        if path.bytes() - bytes > crate::deadline::MIN_RATE && path.state().reply.is_some() {
+        if !is_closed && path.bytes() - bytes > crate::deadline::MIN_RATE && path.state().reply.is_some() {
             // The probe is waiting behind a transfer.
             path.record_round_trip(PROBE_TIMEOUT);
             return None;

@@ -58,6 +58,8 @@ pub(crate) struct Path {
     is_loopback_only: bool,
     /// Asks the monitor for a probe.
     pub(super) doubted: Notify,
+    /// The same, after a sign of life from a node that does not answer.
+    pub(super) heard: Notify,
     offered: Notify,
     bytes: AtomicU64,
     state: Mutex<State>,
@@ -71,6 +73,8 @@ pub(super) struct State {
     pub(super) reply: Option<ProbeReply>,
     /// Whether the node's address has failed again while a tunnel was working.
     pub(super) is_blocked: bool,
+    /// Whether a connection could not be opened since the last probe.
+    pub(super) has_failed_to_connect: bool,
     /// Unused reverse tunnels, the newest first.
     offers: VecDeque<PeerStream>,
     /// Closes the tunnels in use.
@@ -154,7 +158,10 @@ impl Path {
         let result = self.within(limit, Box::pin(step)).await.unwrap_or_else(late);
         match result {
             Ok(_) => self.state().round_trips.record_handshake(started.elapsed()),
-            Err(_) => self.doubted.notify_one(),
+            Err(_) => {
+                self.state().has_failed_to_connect = true;
+                self.doubted.notify_one();
+            }
         }
         result
     }
@@ -201,7 +208,7 @@ impl Path {
         state.offers.truncate(tunnel::OFFERS);
         self.offered.notify_waiters();
         if state.reply.is_none() {
-            self.doubted.notify_one();
+            self.heard.notify_one();
         }
     }
 

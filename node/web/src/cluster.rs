@@ -98,7 +98,7 @@ impl Backend for ClusterBackend {
             let listed = call!(self.api.clone(), JobsClient.list_jobs(request)).await?.into_inner().jobs;
             let request = caller.request(v1::ListProblemsRequest {});
             let asked = call!(self.api.clone(), ProblemsClient.list_problems(request));
-            let problems = match tokio::time::timeout(OPTIONAL_TIMEOUT, asked).await {
+            let problems = match tokio::time::timeout(self.monitor.extend(OPTIONAL_TIMEOUT), asked).await {
                 Ok(Ok(report)) => report.into_inner().problems,
                 _ => Vec::new(),
             };

@@ -3,6 +3,7 @@
 /// A host leases at most this fraction of the URLs that it has started. Leased URLs pass newer ones of higher priority, which
 /// would matter most in a small crawl.
 const SLOW_START_DIVISOR: u64 = 4;
+const DISTANT_GROWTH: u64 = 4;
 /// The depth that a host reaches at any rate. Each refill seeks in every level of the store, and rewrites the host's rows.
 const STEADY_DEPTH: u64 = 32;
 
@@ -13,6 +14,8 @@ pub(crate) struct Demand {
     previous: u64,
     current: u64,
     window_end: u64,
+    /// Whether a refill takes long round trips, of which a slow start would need dozens.
+    pub(super) is_distant: bool,
 }
 
 impl Demand {
@@ -33,7 +36,9 @@ impl Demand {
 
     /// The number of URLs to lease ahead.
     pub(super) fn depth(&self) -> u64 {
-        self.rate().max(STEADY_DEPTH).min(self.total / SLOW_START_DIVISOR)
+        let limit =
+            if self.is_distant { self.total * DISTANT_GROWTH } else { self.total / SLOW_START_DIVISOR };
+        self.rate().max(STEADY_DEPTH).min(limit)
     }
 }
 

@@ -25,9 +25,11 @@ use dolomedes_document::url::scope::Scope;
 use dolomedes_raft::command::LeaseRef;
 
 pub(crate) use self::feedback::Feedback;
-use self::groups::{GroupEvent, Groups};
-use self::prefetch::Prefetch;
 pub use self::steps::{ClaimPlan, HostId, LeaseUpdate, Returned, Start};
+use self::{
+    groups::{GroupEvent, Groups},
+    prefetch::Prefetch,
+};
 use super::{
     claim_size::ClaimSize,
     concurrency::ConcurrencyLimit,
@@ -370,6 +372,7 @@ impl HostScheduler {
             host.in_flight += 1;
             self.in_flight += 1;
             if let Some(prefetch) = &self.prefetch {
+                host.demand.is_distant = prefetch.is_distant();
                 host.demand.on_start(now, prefetch.window_ms());
             }
             let lease = host.lease.clone();

@@ -90,6 +90,11 @@ impl Monitor {
         self.latest.borrow().clone()
     }
 
+    /// The timeout for calls to other nodes that may take `local` on a local network.
+    pub fn extend(&self, local: Duration) -> Duration {
+        self.node.extend(local)
+    }
+
     /// Whether each group has its own voters.
     pub fn is_spread(&self) -> bool {
         self.node.is_spread()

@@ -17,7 +17,7 @@ use crate::cluster::runtime;
 
 const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal \
     GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive SetPlacement Evacuate UpdateCopies";
-const READ_ONLY: &str = "DescribeJob Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
+const READ_ONLY: &str = "DescribeJob DescribeNodes Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListTimes ListShortfalls Why SearchNode \
     ReadResults ReadNodeResults ReadGone ReadNodeGone GetPlacement ListCopies ListStored ReadPart";

@@ -7,7 +7,10 @@ use dolomedes_raft::{
 };
 
 use super::{Event, Run};
-use crate::{frontier::Answer, stages::s7_commit::Finished};
+use crate::{
+    frontier::{Answer, Frontier},
+    stages::s7_commit::Finished,
+};
 
 impl Run {
     /// Sends the completion and the claim that are due, in this order.
@@ -56,6 +59,9 @@ impl Run {
         self.state = Some(claimed.state);
         let got = !claimed.grants.is_empty();
         self.has_changed_queue |= got;
+        if got && let Frontier::Cluster(shared) = &self.driver.frontier {
+            self.driver.scheduler.set_round_trip(shared.node.paths().distance().as_millis() as u64);
+        }
         if !got
             && self.outstanding == 0
             && self.driver.scheduler.is_empty()

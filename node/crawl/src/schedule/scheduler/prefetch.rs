@@ -10,6 +10,10 @@ use super::{HostId, HostScheduler, REFILL_GRACE_MS};
 const BASE_WINDOW_MS: u64 = 50;
 const CLAIMS_PER_WINDOW: u64 = 4;
 const MAX_WINDOW_MS: u64 = 1_000;
+/// From this round trip between nodes, waiting for the frontier costs more than a less exact order of URLs does.
+const DISTANT_MS: u64 = 20;
+/// A refill then waits for a put, a completion and a claim, each behind another, and starts when half of the URLs are left.
+const DISTANT_WINDOW_MS: u64 = 5_000;
 /// With this many starts in a window, a host's results are worth collecting into large batches.
 const FAST_RATE: u64 = 4;
 
@@ -17,6 +21,7 @@ const FAST_RATE: u64 = 4;
 pub(super) struct Prefetch {
     /// A moving average of how long a claim takes.
     claim_ms: u64,
+    round_trip_ms: u64,
 }
 
 impl Prefetch {
@@ -24,7 +29,14 @@ impl Prefetch {
         self.claim_ms = (3 * self.claim_ms + took_ms.min(MAX_WINDOW_MS) + 2) / 4;
     }
 
+    pub(super) fn is_distant(&self) -> bool {
+        self.round_trip_ms.min(self.claim_ms) >= DISTANT_MS
+    }
+
     pub(super) fn window_ms(&self) -> u64 {
+        if self.is_distant() {
+            return DISTANT_WINDOW_MS;
+        }
         (BASE_WINDOW_MS + CLAIMS_PER_WINDOW * self.claim_ms).min(MAX_WINDOW_MS)
     }
 }
@@ -34,6 +46,12 @@ impl HostScheduler {
     /// Lets each host lease as many URLs as its rate needs.
     pub fn enable_prefetch(&mut self) {
         self.prefetch = Some(Prefetch::default());
+    }
+
+    pub(crate) fn set_round_trip(&mut self, ms: u64) {
+        if let Some(prefetch) = &mut self.prefetch {
+            prefetch.round_trip_ms = ms;
+        }
     }
 
     pub(crate) fn count_own_links(lease: &LeaseRef, links: &[NewMessage]) -> u64 {
