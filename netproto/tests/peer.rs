@@ -1,17 +1,19 @@
 //! Nodes that call each other and open streams, over plain and mutual TLS connections.
 
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
-use dolomedes_netproto::peer::identity::{ClusterCa, NodeIdentity};
 use dolomedes_netproto::peer::{
-    Lane, MAX_FRAME, Member, PeerClient, PeerError, STREAM_DEPTH, Security, Transport, serve,
+    Lane, MAX_FRAME, Member, PeerClient, PeerError, STREAM_DEPTH, Security, Transport,
+    identity::{ClusterCa, NodeIdentity},
+    serve,
 };
 use http_body_util::Empty;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Handle;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    runtime::Handle,
+};
 
 use crate::peer_support::{
     CLUSTER, Fault, LONG_DEADLINE, MARK, Node, ask, client, client_to, member, next, open, proxy, soon,
@@ -328,7 +330,8 @@ async fn a_peer_that_falls_silent_is_noticed_on_an_open_stream_by_both() {
     state.store(Fault::Cut as u8, Ordering::SeqCst);
     let error = next(&mut near).await;
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
-    let error = next(&mut far).await;
+    // A server is more patient than a caller.
+    let error = tokio::time::timeout(LONG_DEADLINE, far.frames.recv()).await.unwrap();
     assert!(matches!(error, Some(Err(PeerError::Lost { node: 1, .. }))), "{error:?}");
 }
 

@@ -243,6 +243,9 @@ async fn simulate(world: &Arc<World>) -> Result<(), Violation> {
     if let Some(controller) = &world.controller {
         controller.settle(world).await?;
     }
+    if world.layout == Layout::WideArea {
+        wide_area::keeps_its_leader(world).await?;
+    }
     checks::convergence(world).await
 }
 
@@ -250,8 +253,5 @@ async fn simulate(world: &Arc<World>) -> Result<(), Violation> {
 async fn disturb(world: &Arc<World>) -> Result<(), Violation> {
     faults::inject(world, Instant::now() + FAULT_PERIOD).await?;
     faults::heal(world).await?;
-    if world.layout == Layout::WideArea {
-        wide_area::keeps_its_leader(world).await?;
-    }
     faults::fail_over_on_slow_disks(world).await
 }

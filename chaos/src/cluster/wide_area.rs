@@ -29,7 +29,7 @@ pub(super) fn place(world: &World, node: u64) {
     world.net.set_uplink(node, uplink);
 }
 
-/// Distance alone must cause no election, and must not fail a read.
+/// Distance alone must cause no election, and must not fail a read. The group is idle by now, so only heartbeats keep the leader's lease.
 pub(super) async fn keeps_its_leader(world: &World) -> Result<(), Violation> {
     sleep(SETTLE_TIME).await;
     let (leader, group) = world.wait_for("a leader is elected", |world| world.leader(CRAWL_GROUP)).await?;

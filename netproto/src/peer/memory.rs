@@ -244,11 +244,9 @@ impl Net {
             };
             let broken = self.lock().cut.contains(&(from, to));
             if broken {
-                // Like a half-open connection: silent until the partition heals, then closed.
-                if changes.changed().await.is_err() {
-                    return;
-                }
-                if !self.lock().cut.contains(&(from, to)) {
+                // Like a half-open connection: silent until the partition heals or it times out, then closed.
+                let changed = timeout(IDLE_TIMEOUT, changes.changed()).await;
+                if !matches!(changed, Ok(Ok(()))) || !self.lock().cut.contains(&(from, to)) {
                     let lost = PeerError::Lost { node: to, detail: "the network is partitioned".to_owned() };
                     let _ = out.send(Err(lost)).await;
                     return;

@@ -182,7 +182,7 @@ impl Path {
     pub(super) async fn open(&self, route: &Route) -> io::Result<Box<dyn Stream>> {
         let frames = match route {
             Route::Direct => return Ok(Box::new(self.dial().await?)),
-            Route::Reverse => self.take_offer().await,
+            Route::Reverse => self.take_offer().await?,
             Route::Relay(_, lane) => {
                 let lane = lane.upgrade().ok_or(io::ErrorKind::HostUnreachable)?;
                 tunnel::open_relayed(lane, self.node).await.map_err(io::Error::other)?
@@ -204,6 +204,7 @@ impl Path {
     /// Keeps a reverse tunnel for a later connection. It displaces those of a connection that has died unnoticed.
     pub(super) fn add_offer(&self, offer: PeerStream) {
         let mut state = self.state();
+        state.offers.retain(|offer| !offer.frames.is_closed());
         state.offers.push_front(offer);
         state.offers.truncate(tunnel::OFFERS);
         self.offered.notify_waiters();
@@ -216,15 +217,23 @@ impl Path {
         self.state().offers.iter().any(|offer| !offer.frames.is_closed())
     }
 
-    async fn take_offer(&self) -> PeerStream {
+    async fn take_offer(&self) -> io::Result<PeerStream> {
         loop {
             let offered = self.offered.notified();
-            let next = self.state().offers.pop_front();
-            match next {
-                Some(offer) if !offer.frames.is_closed() => return offer,
-                Some(_) => {}
-                None => offered.await,
+            {
+                let offers = &mut self.state().offers;
+                // A closed one stays until the node returns, so that nobody waits for a node that has stopped.
+                if offers.front().is_some_and(|newest| newest.frames.is_closed()) {
+                    return Err(io::Error::new(
+                        io::ErrorKind::NotConnected,
+                        "the node has closed its tunnels",
+                    ));
+                }
+                if let Some(offer) = offers.pop_front() {
+                    return Ok(offer);
+                }
             }
+            offered.await;
         }
     }
 }

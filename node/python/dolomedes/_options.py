@@ -221,6 +221,10 @@ class JobOptions(SharedOptions, total=False):
     """Keep the job's results on this many nodes [default: 2; 1 with a single node, or if remote sinks get all the output]."""
     priority: int
     """Which jobs go first when more have work than a node runs at once, from 0 (last) to 9 (first) [default: 5]."""
+    node_zone: str | Sequence[str]
+    """Crawl only on nodes in one of these comma-separated zones (repeatable)."""
+    node_label: str | Sequence[str]
+    """Crawl only on nodes that have this label (repeatable; a node needs all of them)."""
     politeness_per_job: bool
     """Do not share a host's delay, Retry-After and request limit with the cluster's other jobs and scrapes."""
     schedule: str
@@ -285,6 +289,8 @@ KINDS: dict[str, tuple[str, bool]] = {
     "shards": ("N", False),
     "copies": ("N", False),
     "priority": ("N", False),
+    "node_zone": ("ZONE", True),
+    "node_label": ("KEY=VALUE", True),
     "politeness_per_job": ("", False),
     "schedule": ("CRON", False),
     "timezone": ("ZONE", False),

@@ -83,7 +83,7 @@ pub(super) struct NodeArgs {
     /// Take no work while less disk space is free [default: a tenth of the disk, from 32MiB to 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = dolomedes_options::units::bytes)]
     min_free_disk: Option<u64>,
-    /// Send at most this much per second for copies, exports and snapshots, such as 500KiB
+    /// Send at most this much per second for copies, exports and snapshots, such as 500KiB; at least 32KiB
     #[arg(long, value_name = "SIZE", value_parser = transfer_rate)]
     transfer_rate: Option<u64>,
     /// RocksDB block cache size [default: an eighth of the memory, at least 64MiB]

@@ -2,14 +2,14 @@
 
 use std::{sync::PoisonError, time::Duration};
 
-use dolomedes_netproto::{deadline, peer::Transport as _};
+use dolomedes_netproto::peer::Transport as _;
 use tokio::time::Instant;
 
 use super::node::{ClusterNode, Shared};
 
 /// The cluster version that introduced summaries.
 pub(super) const SINCE: u32 = 5;
-/// Two heartbeats and a margin.
+/// Two heartbeats and a margin. Each waits for the answer to the last, which adds two round trips.
 const MAX_SILENCE: Duration = Duration::from_millis(1_200);
 /// How long the logs must have been unchanged for the cluster to count as idle.
 const IDLE_TIME: Duration = Duration::from_secs(3);
@@ -28,9 +28,7 @@ impl Summary {
     /// On the leader of group 0.
     pub(super) fn of(shared: &Shared) -> Self {
         let mut silent = Vec::from_iter(shared.directory.addresses().into_keys());
-        silent.retain(|node| {
-            shared.silent(*node) > deadline::extend(MAX_SILENCE, shared.peers.round_trip(*node))
-        });
+        silent.retain(|node| shared.silent(*node) > MAX_SILENCE + 2 * shared.peers.round_trip(*node));
 
         let groups = shared.picture.lock().unwrap_or_else(PoisonError::into_inner);
         let mut is_settled = !groups.is_empty();
@@ -53,7 +51,7 @@ pub(super) struct Received {
 impl Shared {
     pub(super) fn on_summary(&self, leader: u64, summary: Summary) {
         let now = Instant::now();
-        let expires_at = now + deadline::extend(MAX_SILENCE, self.peers.round_trip(leader));
+        let expires_at = now + MAX_SILENCE + 2 * self.peers.round_trip(leader);
         let mut last = self.summary.lock().unwrap_or_else(PoisonError::into_inner);
         let unchanged = last.take().filter(|last| last.summary.digest == summary.digest);
         *last =

@@ -43,6 +43,8 @@ pub const QUORUM_LOST: &str = "dolomedes-quorum-lost";
 /// Time between two rounds of probes.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// For this long, its heartbeats show that a new member is up, while a tunnel to it is being found.
+const ROUTE_TIME: Duration = Duration::from_secs(15);
 /// A busy leader, or one that is handing over, can refuse a single read.
 const READ_ATTEMPTS: u32 = 4;
 const READ_BACKOFF: Duration = Duration::from_millis(100);
@@ -64,6 +66,7 @@ impl Monitor {
         let mut prober = Prober {
             node: node.clone(),
             views: BTreeMap::new(),
+            first_seen: BTreeMap::new(),
             idle_digest: None,
             channels: BTreeMap::new(),
             stalls: BTreeMap::new(),
@@ -121,6 +124,8 @@ pub(crate) async fn explain_outage(State(monitor): State<Monitor>, request: Requ
 
 struct Prober {
     node: Arc<ClusterNode>,
+    /// The members that have not answered yet.
+    first_seen: BTreeMap<u64, Instant>,
     /// What each node answered in the last round.
     views: BTreeMap<u64, Vec<v1::Group>>,
     /// See [`ClusterNode::idle_digest`]; from before that round.
@@ -155,8 +160,18 @@ impl Prober {
                 || timeout(node.extend(PROBE_TIMEOUT), serves_reads(node, group)).await.unwrap_or(false);
             (group, served)
         }));
-        let (probes, reads) = tokio::join!(probes, reads);
-        self.views = probes.iter().filter_map(|probe| Some((probe.node, probe.view.clone()?))).collect();
+        let (mut probes, reads) = tokio::join!(probes, reads);
+        let answered = probes.iter().filter_map(|probe| Some((probe.node, probe.view.clone()?))).collect();
+        for probe in &mut probes {
+            let is_new =
+                self.first_seen.get(&probe.node).is_some_and(|at| at.elapsed() < node.extend(ROUTE_TIME));
+            if probe.view.is_some() {
+                self.first_seen.remove(&probe.node);
+            } else if is_new && node.is_heard(probe.node) {
+                probe.view = Some(Vec::new());
+            }
+        }
+        self.views = answered;
         let all_up = probes.iter().all(|probe| probe.view.is_some());
         self.confirmed =
             reads.iter().filter(|(_, served)| *served && all_up).map(|(group, _)| *group).collect();
@@ -184,7 +199,11 @@ impl Prober {
     fn follow_membership(&mut self, known: &BTreeMap<u64, Vec<v1::Group>>) {
         let members = self.node.members();
         self.channels.retain(|(id, address), _| members.get(id) == Some(address));
+        self.first_seen.retain(|id, _| members.contains_key(id));
         for (id, address) in members {
+            if !self.channels.contains_key(&(id, address.clone())) {
+                self.first_seen.insert(id, Instant::now());
+            }
             let channel = self.channels.entry((id, address)).or_default();
             if known.get(&id).is_some_and(Vec::is_empty) {
                 *channel = None;

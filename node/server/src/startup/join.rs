@@ -148,7 +148,7 @@ async fn enrol(
     );
     if options.listen.is_none() && options.worker && cluster_version < monitor::SINCE {
         tracing::warn!(
-            "below cluster version {}, other machines cannot fetch this worker's results; upgrade all nodes, or pass --listen",
+            "below cluster version {}, a worker without --listen takes no work from other machines; upgrade all nodes, or pass --listen",
             monitor::SINCE
         );
     }

@@ -1,6 +1,11 @@
 //! Whether this node may crawl a job: by its zone and labels, its free disk space, and whether its results can be fetched.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+};
+
+use dolomedes_netproto::peer::monitor;
 
 use super::Supervisor;
 use crate::jobs::Settings;
@@ -75,10 +80,28 @@ impl Supervisor {
         *shortage = Some(text);
     }
 
+    /// Whether this is a worker that the members on other machines can reach only through tunnels.
+    fn is_hidden(&self) -> bool {
+        let is_loopback = |address: &String| {
+            address.starts_with("localhost:")
+                || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+        };
+        let members = self.node.members();
+        self.node.paths().is_worker()
+            && members.get(&self.node.number()).is_some_and(is_loopback)
+            && !members.values().all(is_loopback)
+    }
+
     /// Why this node leaves a job to the others.
     pub(super) fn refusal(&self, settings: &Settings) -> Option<String> {
         if self.node.paths().awaits_route() {
             return Some("no other node has connected to this worker yet".to_owned());
+        }
+        if self.node.cluster_version() < monitor::SINCE && self.is_hidden() {
+            return Some(format!(
+                "this worker listens only on loopback, which needs cluster version {}; upgrade all nodes, or pass --listen",
+                monitor::SINCE
+            ));
         }
         settings.nodes.refusal(&self.zone(), &self.policy.labels).or_else(|| self.disk_shortage().clone())
     }

@@ -119,19 +119,34 @@ pub(super) async fn wait_for_end(client: &Client, name: &str) -> anyhow::Result<
             let request =
                 DescribeJobRequest { with_all_nodes: is_idle, with_problems: true, ..with_nodes(name) };
             let Ok(shown) = fetch(client, request).await else { continue };
-            let is_open =
-                shown.nodes.iter().filter_map(|node| node.status.as_ref()).any(|status| status.working);
-            if is_idle
-                && !is_open
-                && let Some(node) = shown.nodes.iter().find(|node| !node.idle_state.is_empty())
-            {
-                note = format!("; {}: {}", node.idle_state, node.idle_reason);
+            if is_idle {
+                note = idle_reasons(&shown.nodes);
             }
             let shown = JobView { times: None, ..shown };
             eprintln!("{}{}", summary(&shown), if shown.problems.is_empty() { &note } else { "" });
         }
         tokio::time::sleep((started.elapsed() / 4).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
+}
+
+/// Why no node has the job open, each reason once. Empty if some node has.
+fn idle_reasons(nodes: &[JobNode]) -> String {
+    let mut reasons: Vec<&JobNode> = Vec::new();
+    for node in nodes {
+        if node.status.as_ref().is_some_and(|status| status.working) {
+            return String::new();
+        }
+        if !node.idle_state.is_empty() && reasons.iter().all(|other| other.idle_reason != node.idle_reason) {
+            reasons.push(node);
+        }
+    }
+    let is_unanimous = reasons.len() == 1 && nodes.iter().all(|node| !node.idle_state.is_empty());
+    let mut text = String::new();
+    for JobNode { id, idle_state, idle_reason, .. } in reasons {
+        let place = if is_unanimous { String::new() } else { format!("node {id} is ") };
+        let _ = write!(text, "; {place}{idle_state}: {idle_reason}");
+    }
+    text
 }
 
 fn line(job: &v1::Job, state: &str, over_host_budget: Option<u64>) -> String {

@@ -33,6 +33,10 @@ const IN_FLIGHT_BYTES: usize = 4 << 20;
 /// everything again.
 const DEADLINE: Duration = Duration::from_secs(2);
 
+/// openraft purges no entry that is in flight, so a follower that hangs must not be waited for much longer. This is enough
+/// for the largest entry at 0.5 Mbit/s.
+const MAX_SENDING_TIME: Duration = Duration::from_secs(45);
+
 type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
 
 /// The stream to one follower; `None` while there is none.
@@ -70,7 +74,8 @@ impl Appends {
 
     /// The timeout while so many bytes are in flight.
     fn deadline(&self, bytes: usize) -> Duration {
-        deadline::extend(DEADLINE, self.transport.round_trip(self.target)) + deadline::sending_time(bytes)
+        deadline::extend(DEADLINE, self.transport.round_trip(self.target))
+            + deadline::sending_time(bytes).min(MAX_SENDING_TIME)
     }
 
     async fn open(&self) -> Result<PeerStream, RPCError<Types>> {

@@ -21,7 +21,11 @@ use dolomedes_sink::part::{Reader, Source};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Status};
 
-use super::{Copies, plan::View, slices};
+use super::{
+    Copies,
+    plan::{View, head},
+    slices,
+};
 
 /// Leaves room for a batch of blocks that ends with the longest line.
 pub const MAX_REPLY_BYTES: usize = crate::rpc::MAX_FORWARDED_BYTES;
@@ -143,10 +147,14 @@ fn source(caller: &impl Caller, id: &v1::PartId, node: u64, is_only_copy: bool) 
 
 /// Reads as much of a part as the nodes that answer have.
 pub(crate) fn reader(caller: &impl Caller, view: &View) -> Reader {
-    let copies = view.ranked();
+    let mut copies = view.ranked();
+    let best = view.best();
+    copies.sort_by_key(|copy| {
+        view.stored.iter().position(|listed| listed == *copy && head(listed) == best).unwrap_or(usize::MAX)
+    });
     let sources =
         copies.iter().map(|copy| source(caller, &view.id(), copy.node, copies.len() == 1)).collect();
-    let mut reader = Reader::new(sources, view.best());
+    let mut reader = Reader::new(sources, best);
     if let Some(end) = view.record.end {
         reader.limit = end.sequence;
         reader.head.records = reader.head.records.min(end.records);

@@ -27,6 +27,8 @@ use crate::{
 /// A node without a heartbeat for this long is not asked.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Round trips that differ by less count as equal.
+const NEAR_MS: u128 = 20;
 /// Reads of the frontiers at once.
 const MAX_READS: usize = 64;
 /// The copies on a node that is down for this long are made again.
@@ -100,6 +102,7 @@ impl Copies {
             all.into_iter().map(|(name, id)| Queue { name, id, is_cancelled }).collect()
         };
         let (members, found) = self.survey(&meta, &queues, Depth::Frontier(None), request.verify).await?;
+        let peers = self.jobs.node.paths().peers();
         let mut parts = Vec::new();
         for Surveyed { mut view, is_cancelled, .. } in found {
             if request.node != 0 && !view.record.nodes.contains(&request.node) {
@@ -114,6 +117,12 @@ impl Copies {
                 self.store.copying.wake_controller.notify_one();
             }
             view.record.nodes.retain(|node| members.contains_key(node));
+            // Readers prefer the first of equal copies. A worker's link may be slow or metered.
+            view.stored.sort_by_key(|copy| {
+                let cost =
+                    peers.get(&copy.node).map(|peer| (peer.is_worker, peer.round_trip.as_millis() / NEAR_MS));
+                (cost.unwrap_or_default(), !copy.is_original)
+            });
             parts.push(view.into());
         }
         Ok(v1::ListCopiesReply { parts })
