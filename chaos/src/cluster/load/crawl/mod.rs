@@ -122,7 +122,7 @@ impl Crawl {
             (sharded.head.1, Some(sharded))
         } else {
             let create = Command::CreateQueue { name: "crawled".to_owned(), config, spec: Bytes::new() };
-            let Some(Reply::Queue { queue, .. }) = client.submit(&create).await else {
+            let Some(Reply::Queue { queue, .. }) = client.submit_with_retries(&create).await else {
                 return Err(stuck("cannot create the job".to_owned()));
             };
             (queue, None)
