@@ -58,7 +58,7 @@ pub(crate) struct Path {
     is_loopback_only: bool,
     /// Asks the monitor for a probe.
     pub(super) doubted: Notify,
-    /// The same, after a sign of life from a node that does not answer.
+    /// Asks for a probe of a node that has stopped answering, because it has sent a request.
     pub(super) heard: Notify,
     offered: Notify,
     bytes: AtomicU64,
