@@ -440,6 +440,18 @@ async fn the_snapshot_lane_keeps_to_its_rate_and_holds_up_no_other() {
     assert_eq!(ask(&client, 2, "x").await.unwrap(), "x");
 }
 
+#[tokio::test(start_paused = true)]
+async fn transfers_wait_only_under_a_cap() {
+    let client = PeerClient::new(member(1), Security::Insecure, Handle::current(), 1);
+    let started = tokio::time::Instant::now();
+    client.pace(1 << 30).await;
+    assert!(started.elapsed().is_zero());
+
+    client.cap_transfers(1_000);
+    tokio::join!(client.pace(50_000), client.pace(50_000), client.pace(1));
+    assert!((95..=101).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+}
+
 #[tokio::test]
 async fn garbled_payloads_are_noticed_in_either_direction() {
     let mut node = Node::start(member(2), Security::Insecure).await;

@@ -31,8 +31,9 @@ use super::{
     plan::Plan,
 };
 
-/// The Rust and C++ messages for a failed allocation, and the signal that follows.
-const OUT_OF_MEMORY: [&str; 2] = ["memory allocation of", "bad_alloc"];
+/// The Rust and C++ messages for a failed allocation, and the signal that follows. The last is for a C++ exception that
+/// has reached Rust's frames.
+const OUT_OF_MEMORY: [&str; 3] = ["memory allocation of", "bad_alloc", "cannot catch foreign exceptions"];
 const ABORTED: i32 = 6;
 /// Part of the error with which a removed node exits.
 const REMOVED: &str = "removed from the cluster";
