@@ -10,6 +10,7 @@ use dolomedes_raft::{
     command::{
         Claimed, Command, Extension, QueueId, Reply,
         reconcile::{Survey, Surveyed},
+        repeat::{self, Repeat},
         shards::{Action, Query, owner, shard_name, slot_of, split_name},
         shortfalls::{self, SetShortfall, Shortfall},
     },
@@ -213,10 +214,30 @@ impl Frontier {
 
     /// Whether every replica can keep the account of shortfalls.
     pub(crate) fn has_account(&self) -> bool {
+        self.has_version(shortfalls::SINCE)
+    }
+
+    pub(crate) fn has_version(&self, since: u32) -> bool {
         match self {
             Self::Embedded(_) => true,
-            Self::Cluster(shared) => shared.node.cluster_version() >= shortfalls::SINCE,
+            Self::Cluster(shared) => shared.node.cluster_version() >= since,
         }
+    }
+
+    /// This node's number in its cluster.
+    pub(crate) fn node(&self) -> Option<u64> {
+        let Self::Cluster(shared) = self else { return None };
+        Some(shared.node.number())
+    }
+
+    /// The number of pages that are visited again. `None` if the cluster is too old for that, or the frontier is closed.
+    pub(crate) async fn repeat(&self, pages: Repeat) -> Option<u64> {
+        let command = Extension::Repeat(pages)
+            .to_command(repeat::SINCE)
+            .ok()
+            .filter(|_| self.has_version(repeat::SINCE))?;
+        let Ok(Reply::Redriven(count)) = self.submit(command).await else { return None };
+        Some(count)
     }
 
     /// Records or, with `clear`, removes a shortfall that has no record to be committed with.

@@ -1,7 +1,8 @@
 //! How much an HTML page shows and which scripts it runs: the evidence for whether it needs a browser.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, sync::LazyLock};
 
+use regex::Regex;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -11,7 +12,7 @@ use crate::{
         element::{Element, ElementSet},
         tokenizer::Tokenizer,
     },
-    visible::{Part, visible},
+    visible::{MEDIA, Part, is_named, visible},
 };
 
 /// A page with scripts and less text than this may be the shell of an application. It allows for a title and a request to enable
@@ -44,6 +45,78 @@ pub fn is_bare(html: &str) -> bool {
     let mut chars = 0;
     words(html, |word| chars += word.len());
     chars < SHELL_CHARS
+}
+
+/// The bytes of the letters and digits that a browser with scripts shows before any has run.
+pub fn body_text_len(html: &str) -> usize {
+    let mut len = 0;
+    let mut is_hidden = false;
+    visible(html, |part| match part {
+        Part::Tag(tag) if is_named(tag, &["title", "noscript"]) => is_hidden = true,
+        Part::Tag(tag) if is_named(tag, &["/title", "/noscript"]) => is_hidden = false,
+        Part::Text(text) if !is_hidden => {
+            len += text.matches(char::is_alphanumeric).map(str::len).sum::<usize>()
+        }
+        _ => {}
+    });
+    len
+}
+
+/// Whether a page embeds an image, a video or a frame outside `<noscript>`.
+pub fn has_media(html: &str) -> bool {
+    let mut found = false;
+    let mut is_hidden = false;
+    visible(html, |part| {
+        let Part::Tag(tag) = part else { return };
+        is_hidden = is_named(tag, &["noscript"]) || is_hidden && !is_named(tag, &["/noscript"]);
+        found |= !is_hidden && is_named(tag, &MEDIA);
+    });
+    found
+}
+
+/// A hash of the wording of a page, without what differs each time in a notice: times, long ids, and the `path` that was
+/// requested. `None` if too little is left to tell pages apart.
+pub fn wording(html: &str, path: &str) -> Option<u64> {
+    const MIN_LEN: usize = 20;
+    const MIN_ID_LEN: usize = 6;
+
+    let mut hash = 0;
+    let mut len = 0;
+    visible(html, |part| {
+        let Part::Text(text) = part else { return };
+        for word in text.split(|c: char| c.is_ascii_whitespace() || c == '"').filter(|word| !word.is_empty())
+        {
+            // JSON may write letters as escapes.
+let has_digit = word.bytes().any(|byte| byte.is_ascii_digit()) && !word.contains("\\u");
+            let is_id = has_digit && (word.len() >= MIN_ID_LEN || word.contains(':'));
+            let is_echo = path.len() > 1 && word.len() >= path.len() && word.contains(path);
+            if !is_id && !is_echo {
+                hash = xxh3_64_with_seed(word.as_bytes(), hash);
+                len += word.len();
+            }
+        }
+    });
+    (len >= MIN_LEN).then_some(hash)
+}
+
+/// Whether a pager passes the number of a further page to a script, in place of a link.
+pub fn has_script_pager(html: &str) -> bool {
+    /// How far before such a link the markup must mention pages, because footnotes look alike.
+    const CONTEXT: usize = 300;
+    static LINK: LazyLock<Option<Regex>> = LazyLock::new(|| {
+        Regex::new(r"javascript:([^<>]{1,200})>[ \t\r\n]*([0-9]{1,5})[ \t\r\n]*</[aA]>").ok()
+    });
+
+    for link in LINK.iter().flat_map(|link| link.captures_iter(html)) {
+        let Some(whole) = link.get(0) else { continue };
+        let number = &link[2];
+        let is_passed = link[1].split(|c: char| !c.is_ascii_digit()).any(|digits| digits == number);
+        let context = &html[html.floor_char_boundary(whole.start().saturating_sub(CONTEXT))..whole.end()];
+        if is_passed && !matches!(number, "0" | "1") && context.to_ascii_lowercase().contains("pag") {
+            return true;
+        }
+    }
+    false
 }
 
 fn words<'a>(html: &'a str, mut each: impl FnMut(&'a str)) {

@@ -371,7 +371,7 @@ options! {
     #[arg(long, value_name = "DURATION", value_parser = units::millis, help_heading = "Politeness")]
     #[serde(deserialize_with = "units::de::millis")]
     max_crawl_delay: Option<u64> [since 1],
-    /// Open a host's circuit breaker after this many 403 or 429 responses in a row and a rejected probe; 0 disables it [default: 10]
+    /// Open a host's circuit breaker after this many 403 or 429 responses in a row and a rejected probe; 0 disables it, and the checks for ban notices [default: 10]
     #[arg(long, value_name = "N", help_heading = "Politeness")]
     breaker_threshold: Option<u32> [since 2],
     /// Time until an open circuit breaker probes its host again [default: 10m]
@@ -407,6 +407,9 @@ options! {
     /// Follow the links that match this regular expression even if they look like actions, such as `/delete`, and the crawl has credentials (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Scope")]
     follow_action: Vec<String> [since 4],
+    /// Follow only the links that match this regular expression, and skip all others as possible actions (repeatable)
+    #[arg(long, value_name = "RE", help_heading = "Scope")]
+    safe_link: Vec<String> [since 5],
     /// Keep session and tracking parameters in URLs
     #[arg(long, help_heading = "Scope")]
     keep_tracking: bool [since 1],

@@ -125,7 +125,7 @@ impl Tally {
     }
 
     fn add_page(&mut self, offset: u64, record: &Record, simhash: Option<u64>) {
-        let host = hash(record.url.split('/').nth(2).unwrap_or_default());
+        let host = hash(record.url.split('/').nth(2).unwrap_or_default().trim_start_matches("www."));
         let title = record.title.as_deref().filter(|title| !title.is_empty());
         self.titles.extend(title.map(|title| (host ^ hash(title), offset)));
         let key = simhash.map(|simhash| self.leaders.leader(host, simhash));

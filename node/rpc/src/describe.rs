@@ -114,6 +114,7 @@ where
         over_host_budget,
         dead_letters: dead.0.unwrap_or_default().letters,
         warnings: [shortfalls.1, times.1, problems.1, round.1, dead.1].into_iter().flatten().collect(),
+        ..JobView::default()
     })
 }
 

@@ -6,11 +6,11 @@ use ego_tree::NodeRef;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::html::attribute;
-use super::json::{Json, has_list};
 use super::{
     document::{Format, Node},
     evaluate::Evaluator,
+    html::attribute,
+    json::{Json, has_list},
     rule::{Rule, Source},
     select::Flow,
 };
@@ -68,6 +68,8 @@ pub struct ListingPage {
     pub layout: Option<Layout>,
     /// Set if `paginate` makes no further request.
     pub ending: Option<Ending>,
+    /// The number of entries that it states for the whole listing.
+    pub total: Option<u64>,
     /// Whether the rule's `expect` has accepted the page.
     is_expected: bool,
     /// Whether the rule has a key and makes no requests, so that the entries may be the variants on a product's page.

@@ -46,6 +46,7 @@ impl<'a> Evaluator<'a> {
             pages: rule.paginate.as_ref().and_then(|paginate| number(&paginate.pages, "paginate.pages")),
             headers: self.document.headers,
         };
+        page.total = stated.total.filter(|_| entries > 0);
         if ends_at_total && entries > 0 && before.has_shrunk_to(stated.total) {
             let cause = format!(
                 "rule `{}`: the total has fallen while the listing was read, so entries may have moved to earlier pages",

@@ -93,6 +93,7 @@ async fn crawl_and_report(
             low_yield: watch.stats.low_yield(),
             largest_pattern: watch.stats.largest_pattern().filter(|_| summary.end == End::BudgetReached),
             completeness: watch.completeness(),
+            omissions: watch.omissions(),
         },
         output.json,
         stdout_is_sink,

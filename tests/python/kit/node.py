@@ -4,11 +4,13 @@ import os
 import re
 import shutil
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 from .child import Child, binary
 from .http_api import HttpApi
 from .resources import temporary_directory
+from .routes import Request
 
 HTTP = "--http-listen=127.0.0.1:0"  # The flag that gives a node the HTTP API and metrics.
 
@@ -73,6 +75,17 @@ class Node(Child, HttpApi):
     def files(self, pattern: str = "*/out/pages.jsonl") -> list[Path]:
         """The files of its jobs that are not empty."""
         return [path for path in (self.data / "jobs").glob(pattern) if path.is_file() and path.stat().st_size]
+
+    def has_sent(self, request: Request) -> bool:
+        """Whether a request that awaits its response is this node's, so that a site can treat the nodes differently."""
+        client, server = request.ports
+        row = re.search(rf":{client:04X} \w+:{server:04X} 01(?: +\S+){{5}} +(\d+)", Path("/proc/net/tcp").read_text())
+        with suppress(OSError):
+            for descriptor in Path(f"/proc/{self.process.pid}/fd").iterdir():
+                with suppress(OSError):
+                    if row and os.readlink(descriptor) == f"socket:[{row[1]}]":
+                        return True
+        return False
 
     def image(self) -> Path:
         """A copy of its disk at one instant."""

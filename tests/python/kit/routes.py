@@ -21,6 +21,7 @@ class Request:
     headers: Message
     body: bytes
     time: float  # From `time.monotonic`.
+    ports: tuple[int, int] = (0, 0)  # The client's and the server's.
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,5 @@
 """A generated shop changes and breaks for 30 rounds, while its crawler is killed now and then. Every other shop has frozen dates.
+In a cluster, one node does not see some of the products.
 
 After a complete round the table equals the shop; after an incomplete one, no live item is deleted. A round without a fault is
 complete. DOLOMEDES_SEEDS and DOLOMEDES_CLUSTER_SEEDS set the number of shops.
@@ -14,6 +15,7 @@ from dataclasses import replace
 import pytest
 
 from api.harness import three_nodes
+from complete.notices import prose
 from kit import NOT_FOUND, Response, Site, dolomedes, html, json_response, redirect
 from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, page_number, prices
@@ -36,7 +38,11 @@ class Shop:
         self.edition, self.files = 0, {}
         self.broken, self.redesign = {}, None
         self.requests_left, self.is_due = -1, threading.Event()
-        self.site = Site({"/robots.txt": NOT_FOUND, "/sorry": html("Sorry")}, default=self.answer)
+        self.night, self.liar, self.hidden = None, None, []
+        self.site = Site({"/robots.txt": self.robots, "/sorry": html("Sorry")}, default=self.answer)
+
+    def robots(self, _):
+        return Response("User-agent: *\nDisallow: /p/") if self.night == "robots" else NOT_FOUND
 
     def rules(self):
         start = [self.site.url(f"/c{number}", f"h{number}.test") for number in range(3)]
@@ -78,12 +84,21 @@ class Shop:
             self.broken[f"/p/{chance.randrange(30)}", 1] = chance.choice(OUTAGES)
         elif chance.random() < 0.15:
             self.redesign = chance.choice(["hits", "id", "price"])
+        nights = ["404", "404 of products", "robots", "notice", "ties"]
+        self.night = chance.choice(nights) if chance.random() < 0.2 and not self.night else None
+        self.hidden = chance.sample(sorted(self.prices), 2) if self.liar and chance.random() < 0.3 else []
 
     def answer(self, request):
         self.requests_left -= 1
         if self.requests_left == 0:
             self.is_due.set()
-        response = self.broken.get((request.path, page_number(request))) or self.page(request.path, page_number(request))
+        is_product = request.path.startswith("/p/")
+        if self.night == "404" or self.night == "404 of products" and is_product:
+            return NOT_FOUND
+        if self.night == "notice":
+            return html(prose(self.edition))
+        hidden = self.hidden if self.hidden and self.liar.has_sent(request) else []
+        response = self.broken.get((request.path, page_number(request))) or self.page(request.path, page_number(request), hidden)
         if response.status != 200:
             return response
         for old in {"hits": ["hits"], "id": ['"id', "<i"], "price": ['"price', "<b>"]}.get(self.redesign, []):
@@ -96,9 +111,9 @@ class Shop:
             return Response(status=304)
         return replace(response, headers=response.headers | headers)
 
-    def page(self, path, number):
+    def page(self, path, number, hidden):
         if path.startswith("/p/"):
-            return html(self.card(int(path[3:]))) if int(path[3:]) in self.prices else NOT_FOUND
+            return html(self.card(int(path[3:]))) if int(path[3:]) in self.prices.keys() - hidden else NOT_FOUND
         if path in self.files:
             return self.files[path]
         section = self.sections[int(path[2])]
@@ -107,6 +122,9 @@ class Shop:
             self.files[name] = self.hits(section)
             return html(f"<nav><a href={name}>Data</a></nav>")
         shown = section[(number - 1) * self.size : number * self.size]
+        if self.night == "ties" and number == 2 and len(shown) > 1:
+            shown[0] = section[self.size - 1]
+        shown = [it for it in shown if it not in hidden] or shown
         following = number + 1 if number * self.size < len(section) else None
         if self.style == "next links":
             return html(f"<ul>{''.join(map(self.card, shown))}</ul>" + (f"<a href='?page={following}'>Next</a>" if following else ""))
@@ -126,19 +144,21 @@ class Shop:
         self.requests_left = self.chance.randrange(1, 12)
 
     def check(self, before, table, shortfalls):
-        context = f"{self.style}, round {self.edition}: {self.sections} {self.broken} {self.redesign} {shortfalls}"
+        context = f"{self.style}, round {self.edition}: {self.sections} {self.broken} {self.redesign} {self.night} {self.hidden} {shortfalls}"
         if shortfalls:
-            assert self.broken or self.redesign, context
+            assert self.broken or self.redesign or self.night or self.hidden, context
             assert not before.keys() & self.prices.keys() - table.keys(), context
         else:
-            assert table == self.prices, context
+            # Nothing shows that a listing without a total has left out a product that is new.
+            unseen = self.prices.keys() - before.keys() - table.keys() if self.night == "ties" or self.hidden else set()
+            assert table == {it: price for it, price in self.prices.items() if it not in unseen}, context
         return table
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DOLOMEDES_SEEDS", len(STYLES)))))
 def test_one_machine(seed):
     shop, table = Shop(seed), {}
-    spider = Spider(*shop.rules(), options=["--only-changes"] * (seed % 5 != 4))
+    spider = Spider(*shop.rules(), options=["--breaker-cooldown=100ms", *["--only-changes"] * (seed % 5 != 4)])
     for _ in range(ROUNDS):
         if table and shop.chance.random() < 0.2:
             shop.arm()
@@ -160,12 +180,13 @@ def test_one_machine(seed):
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DOLOMEDES_CLUSTER_SEEDS", 1))))
 def test_three_nodes_with_shards_and_postgres(seed):
     shop, nodes, database, table = Shop(seed), three_nodes(), Postgres(), {}
+    shop.liar = nodes[1]
 
     def run(*command):
         return dolomedes("job", *command, "--data-dir", nodes[0].data).finish().stdout
 
     options = ["--shards", "3", "--sink", database.url, "--max-attempts", "1", *["--only-changes"] * (seed % 5 != 4)]
-    run("submit", "--name", "a", "--rules", Spider(*shop.rules()).file, *options, *LOCAL, *QUICK)
+    run("submit", "--name", "a", "--rules", Spider(*shop.rules()).file, "--breaker-cooldown=100ms", *options, *LOCAL, *QUICK)
     for number in range(ROUNDS if "DOLOMEDES_CLUSTER_SEEDS" in os.environ else 10):
         if number:
             shop.change()

@@ -84,7 +84,8 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["try-sitemap"], Warns(|it| switch(it.run.reach.tries_sitemap))),
     (&["below-path"], Warns(|it| it.run.reach.below_path.clone().unwrap_or(NOT_SET.into()))),
     (&["skipped"], Warns(|it| switch(it.run.skipped))),
-    (&["traps"], Warns(|it| switch(it.run.traps))),
+    (&["traps"], Applies),
+    (&["safe-link"], Warns(|it| format!("[{}]", it.run.safe_links.patterns().join(", ")))),
     (&["render", "render-url", "no-render-url", "render-step"], Warns(|it| it.render.selection())),
     (&["screenshot"], Warns(|it| switch(it.render.screenshot))),
     (&["render-timeout", "render-images", "browser", "browsers"], Applies),
@@ -171,10 +172,9 @@ mod tests {
         const RULES: &str = "--rules-text|rules: [{name: a, fields: {a: {css: a}}}]";
         let value = |flag| match flag {
             "scope" => "=any",
-            "include" | "exclude" | "follow-action" | "user-agent" => "=x",
+            "include" | "exclude" | "follow-action" | "safe-link" | "user-agent" => "=x",
             "max-depth" | "max-body" => "=1",
             "content" => "=html",
-            "traps" => "=off",
             "below-path" => "=/a",
             "render" => "=auto",
             "assets-host" => "=b.test",

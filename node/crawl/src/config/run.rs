@@ -85,6 +85,8 @@ pub struct RunConfig {
     pub follow_logout: bool,
     /// The URLs that it requests although they look like actions.
     pub follow_actions: UrlPatterns,
+    /// If there are any, all other links count as actions.
+    pub safe_links: UrlPatterns,
     /// Further options of the scope.
     pub reach: Reach,
     /// Whether skipped.jsonl is written.
@@ -141,6 +143,8 @@ impl RunConfig {
             follow_logout: options.follow_logout,
             follow_actions: UrlPatterns::new(&options.follow_action)
                 .map_err(|error| anyhow::anyhow!("--follow-action needs a regular expression: {error}"))?,
+            safe_links: UrlPatterns::new(&options.safe_link)
+                .map_err(|error| anyhow::anyhow!("--safe-link needs a regular expression: {error}"))?,
             delay_ms: options.delay.unwrap_or(1_000),
             per_host: bounded("--per-host", options.per_host, 1, MAX_CONCURRENCY)?,
             concurrency: bounded("--concurrency", options.concurrency, DEFAULT_CONCURRENCY, MAX_CONCURRENCY)?,

@@ -3,6 +3,7 @@
 
 mod bottleneck;
 mod claims;
+mod doubts;
 mod headroom;
 mod keys;
 mod permits;
@@ -34,7 +35,10 @@ use crate::{
     frontier::Frontier,
     politeness::FetchResult,
     reconcile::{Order, Reconciler},
-    schedule::scheduler::{HostId, HostScheduler},
+    schedule::{
+        doubts::Probe,
+        scheduler::{HostId, HostScheduler},
+    },
     stages::{
         s2_send::request::RobotsFetched,
         s6_compare::keys::DeferredClaim,
@@ -60,6 +64,7 @@ enum Event {
     Claimed(Result<Reply, SubmitError>),
     Deferred { host: HostId, url: url::Url, claim: Box<DeferredClaim> },
     KeysClaimed,
+    Concluded,
     Renewed { answer: Result<Reply, SubmitError>, leases: Vec<LeaseRef>, asked_at: u64 },
     Sent { host: HostId },
     Robots { host: HostId, key: Bytes, fetched: RobotsFetched, sitemaps: Vec<NewMessage> },
@@ -74,7 +79,7 @@ struct TaskRef {
     attempt: u32,
     /// What was requested for it, if anything.
     url: Option<url::Url>,
-    is_probe: bool,
+    probe: Option<Probe>,
     /// Whether it has given up its slot with an [`Event::Deferred`].
     is_deferred: bool,
 }
@@ -112,7 +117,7 @@ struct Run {
     /// Sitemaps listed in a host's robots.txt. They are queued with the host's next result, before the host state that
     /// stores the rules, so a crash in between only refetches robots.txt.
     sitemaps: HashMap<Bytes, Vec<NewMessage>>,
-    /// Claims and renewals in flight.
+    /// Claims, renewals and conclusions in flight.
     submitted: usize,
     renewing: bool,
     /// A read of the queue's counters is in flight.
@@ -276,6 +281,7 @@ impl Run {
                 break;
             }
         }
+        self.act_on_conclusions(now);
         self.complete_and_claim(now);
         self.claim_keys(now);
         self.meter.set(self.bottleneck(now));
@@ -322,6 +328,12 @@ impl Run {
         match event {
             Event::Claimed(answer) => self.handle_claimed(answer, now)?,
             Event::Deferred { host, url, claim } => self.defer(host, &url, *claim, now),
+            Event::Concluded => {
+                self.submitted -= 1;
+                self.state = None;
+                self.has_changed_queue = true;
+                self.driver.scheduler.want_claim(now);
+            }
             Event::KeysClaimed => self.keys.on_answered(),
             Event::Waited(waited) => self.waited.push_back(*waited),
             Event::QueueRead { info, fresh_index } => {
@@ -358,6 +370,7 @@ impl Run {
                     self.driver.scheduler.postpone_robots(host, wait_ms, now);
                     return Ok(());
                 }
+                self.driver.scheduler.handle_robots_answer(host, fetched.answer);
                 if !sitemaps.is_empty() {
                     self.sitemaps.insert(key, sitemaps);
                 }
@@ -370,16 +383,14 @@ impl Run {
                 );
             }
             Event::RobotsGivenUp { host } => self.driver.scheduler.handle_robots_given_up(host, now),
-            Event::Visited { host, lease, work, visited } => {
+            Event::Visited { host, lease, work, mut visited } => {
                 if let Some(times) = visited.times {
                     self.driver.scheduler.handle_times(host, times, now);
                 }
-                if let Some(feedback) = visited.feedback {
+                if let Some(feedback) = visited.feedback.take() {
                     self.driver.scheduler.handle_feedback(host, feedback);
                 }
-                if let Some((url, result)) = work.url.zip(visited.host).filter(|_| !work.is_deferred) {
-                    self.update_breaker(host, &url, result, work.is_probe, now);
-                }
+                self.weigh(host, &work, &mut visited, now);
                 let scheduler = &mut self.driver.scheduler;
                 if visited.yields_host {
                     scheduler.yield_host(host);
@@ -404,22 +415,6 @@ impl Run {
             }
         }
         Ok(())
-    }
-
-    fn update_breaker(
-        &mut self,
-        host: HostId,
-        url: &url::Url,
-        result: FetchResult,
-        is_probe: bool,
-        now: u64,
-    ) {
-        let Driver { scheduler, watch, stages, .. } = &mut self.driver;
-        if let Some((transition, blocked)) =
-            scheduler.handle_status(host, url.as_str(), result, is_probe, now)
-        {
-            watch.on_breaker(&stages.reporter.job, transition, blocked, now);
-        }
     }
 
     fn warn_of_wait(&self, host: &[u8], cause: &str, wait_ms: u64, now: u64) {

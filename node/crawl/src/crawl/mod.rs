@@ -45,7 +45,7 @@ use crate::{
         BoxFuture,
         attempts::{self, Attempts},
     },
-    model::{job::JOB, overload::Overload},
+    model::{job::JOB, known::KnownCache, overload::Overload},
     politeness::PolitenessRules,
     reconcile::{self, Reconciler},
     stages::{
@@ -175,6 +175,9 @@ async fn run_embedded(
             watch.notify(format!("refreshing {} URLs", frontier.info(queue).await?.counters.accepted));
         } else {
             seeding::retry_failed(&frontier, &attached, config.retry_failed, &watch).await?;
+            if !config.run.traps {
+                seeding::follow_traps(&frontier, queue, &watch).await;
+            }
         }
         let seeded = stop
             .run_until_cancelled(seeding::add_seeds(&frontier, &attached, &config, seed_file, &watch))
@@ -317,7 +320,7 @@ async fn work_on(
     } else {
         if rules.actions.is_some() {
             requester.credentials.has_others = true;
-            if !config.output.quiet || !embedded {
+            if (!config.output.quiet || !embedded) && config.run.safe_links.patterns().is_empty() {
                 watch.announce(&dirs.job, clock.now_ms(), actions::ADVICE.to_owned());
             }
         }
@@ -353,6 +356,8 @@ async fn work_on(
             advice: advice::Advice::new(reporter.clone(), config.job.fold_twins),
             reporter,
             slot_times: Default::default(),
+            consumer,
+            plain_pages: KnownCache::with_bytes(1 << 20),
         });
         let preflight = Arc::new(Preflight {
             stages: stages.clone(),
@@ -389,6 +394,12 @@ async fn work_on(
         let mut scheduler = HostScheduler::new(limits);
         scheduler.set_rejection_rules(config.run.breaker);
         scheduler.set_identity(identity);
+        if let Some(node) = frontier.node() {
+            scheduler.set_node(node);
+        }
+        if links.actions.is_some() {
+            scheduler.set_login(vec![run.follow_actions.clone(), run.safe_links.clone()]);
+        }
         scheduler.set_retry_delay(run.retry_delay_ms);
         let address_limit = config.network.transport.address_limit.clone();
         if address_limit.is_some() {

@@ -420,7 +420,7 @@ pub(super) async fn summarize(
             _ if reached_nothing => Progress::ReachedNothing,
             _ => Progress::Ended,
         };
-        watch.set_completeness(completeness::of(account, progress));
+        watch.set_completeness(completeness::Omissions::of(&account), completeness::of(account, progress));
     }
     let results = counters.done + counters.dead.saturating_sub(over_host_budget) + rounds.past_results;
     let superseded = totals.all().saturating_sub(results);

@@ -1,5 +1,5 @@
 //! The steps before a host's pages are fetched: looking up its politeness group, fetching its robots.txt with the
-//! sitemaps listed there, and probing it if its circuit breaker is open. Keeps the cause of each failure for the
+//! sitemaps listed there, and probing it. Keeps the cause of each failure for the
 //! records of that host.
 
 use std::{
@@ -7,7 +7,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use dolomedes_document::url::{host_key, registrable_domain};
+use dolomedes_document::{
+    scan::{self, ContentType, DocumentKind},
+    url::{host_key, registrable_domain},
+};
 use dolomedes_options::PolitenessBy;
 use dolomedes_raft::command::NewMessage;
 use lru::LruCache;
@@ -16,17 +19,23 @@ use url::Url;
 use super::visit::Stages;
 use crate::{
     links::rules::Source,
-    model::{bottleneck::Bottleneck, cause::Cause, shortfall::Kind, task::LeasedTask},
+    middleware::Call,
+    model::{
+        answer::Answer, bottleneck::Bottleneck, cause::Cause, evidence::Evidence, shortfall::Kind,
+        task::LeasedTask,
+    },
     politeness::FetchResult,
     robots::RobotsVerdict,
+    schedule::doubts::Probe,
     stages::{
         Again,
         s2_send::{self, request::RobotsFetched},
+        s5_extract::outline::charset_hints,
         s7_commit::record::Visited,
     },
 };
 
-/// A probe needs only the status.
+/// For a probe that needs only the status.
 const PROBE_BODY_BYTES: u64 = 64 << 10;
 /// Hosts whose last failure is remembered.
 const MAX_CAUSES: usize = 16_384;
@@ -70,13 +79,38 @@ impl Preflight {
         registrable_domain(&url).or(url.host_str()).unwrap_or(host).to_owned()
     }
 
-    /// Probes a host that rejects requests. The URL that was next is requeued, and nothing is recorded.
-    pub(crate) async fn probe_page(&self, url: &Url, sent: &(dyn Fn() + Send + Sync)) -> Visited {
-        let reply =
-            self.stages.requester.send(self.stages.requester.call(url, Some(PROBE_BODY_BYTES)), sent).await;
+    /// Sends a probe. The URL that was next is requeued, and nothing is recorded.
+    pub(crate) async fn probe_page(
+        &self,
+        probe: Probe,
+        url: &Url,
+        sent: &(dyn Fn() + Send + Sync),
+    ) -> Visited {
+        let Stages { requester, links, .. } = &*self.stages;
+        let max_body =
+            matches!(probe, Probe::Rejection | Probe::Anonymous | Probe::Session).then_some(PROBE_BODY_BYTES);
+        let call = Call { is_anonymous: probe == Probe::Anonymous, ..requester.call(url, max_body) };
+        let reply = requester.send(call, sent).await;
+        let response = reply.result.as_ref().ok();
+
+        if probe == Probe::Volatile
+            && let Some((traps, response)) = links.traps.as_ref().zip(response)
+            && response.status.is_success()
+        {
+            let content_type = ContentType::of(&response.headers);
+            let hints = charset_hints(url, content_type.as_ref(), DocumentKind::Html);
+            traps.compare(
+                &links.page_url(url.clone()).unwrap_or_else(|_| url.clone()),
+                &scan::decode(&response.body, hints).text,
+            );
+        }
         Visited {
             host: Some(s2_send::host_result(&reply.result, SystemTime::now())),
-            feedback: Some(self.stages.requester.feedback(url, &reply)),
+            feedback: Some(requester.feedback(url, &reply)),
+            evidence: Some(Evidence {
+                answer: response.and_then(|response| Answer::of(url, response)),
+                ..Evidence::default()
+            }),
             ..Again::now("probe").into()
         }
     }

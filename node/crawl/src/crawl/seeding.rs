@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, bail};
 use dolomedes_document::url::{CanonicalRules, canonicalize, scope::Scope};
-use dolomedes_raft::command::{Command, NewMessage, QueueState, Reply};
+use dolomedes_raft::command::{Command, NewMessage, QueueId, QueueState, Reply, repeat::Repeat};
 use tokio::sync::mpsc;
 
 use super::AttachedJob;
@@ -11,7 +11,7 @@ use crate::{
     config::CrawlConfig,
     frontier::Frontier,
     links::rules::scope_seeds,
-    model::{job::JOB, shortfall::Kind},
+    model::{job::JOB, omission::Omission, shortfall::Kind},
     seeds::{
         SeedLine, SeedReader,
         sites::{self, SiteHasher, Sites},
@@ -157,4 +157,16 @@ pub(super) async fn retry_failed(
         watch.notify(format!("retrying {requeued} failed {}", if requeued == 1 { "URL" } else { "URLs" }));
     }
     Ok(())
+}
+
+/// Reads the links of those pages again on which earlier runs have skipped some as a trap.
+pub(super) async fn follow_traps(frontier: &Frontier, queue: QueueId, watch: &Watch) {
+    let repeat = Repeat { queue, messages: Vec::new(), links_of_kind: Some(Omission::Trap.kind()) };
+    let mut pages = 0;
+    while let Some(count @ 1..) = frontier.repeat(repeat.clone()).await {
+        pages += count;
+    }
+    if pages > 0 {
+        watch.notify(format!("following the links that were skipped as traps on {pages} pages"));
+    }
 }

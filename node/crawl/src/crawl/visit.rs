@@ -1,6 +1,7 @@
 //! Runs the [stages](crate::stages) for one URL of a crawl.
 
 mod commit;
+mod evidence;
 mod judge;
 mod read;
 
@@ -24,7 +25,9 @@ use crate::{
         bottleneck::{Bottleneck, SlotTimes},
         cause::Cause,
         error_code::{ErrorCode, NotRequested},
+        evidence::Symptom,
         exchange_times::ExchangeTimes,
+        known::KnownCache,
         overload::Overload,
         revisit::Revisit,
         shortfall::Kind,
@@ -72,6 +75,9 @@ pub(crate) struct Stages {
     pub advice: Advice,
     pub reporter: Reporter,
     pub slot_times: SlotTimes,
+    pub consumer: dolomedes_raft::command::Consumer,
+    /// The fingerprints of the pages that were fetched without TLS.
+    pub plain_pages: KnownCache,
 }
 
 /// What the stages before the comparison have found.
@@ -124,7 +130,11 @@ impl Stages {
             self.planner.plan(work, revisit, self.extractor.current().as_deref(), self.reporter.now_ms());
         let mut draft = self.draft(&plan);
 
-        let visited = if let Some(finding) = self.without_request(&plan, &mut draft) {
+        let visited = if self.needs_other_node(&plan) {
+            sent();
+            draft.evidence.symptom = Some(Symptom::Missing);
+            Visited::given_back()
+        } else if let Some(finding) = self.without_request(&plan, &mut draft) {
             sent();
             // Boxed, like every rare step, because each visit copies its whole future.
             let visited = Box::pin(self.commit(&mut plan, finding, &mut draft)).await;
@@ -139,7 +149,7 @@ impl Stages {
         for (topic, text) in draft.diagnostics.warnings() {
             self.reporter.warn(topic, text.clone());
         }
-        visited
+        Visited { evidence: Some(draft.evidence), ..visited }
     }
 
     /// Sends the request, has its reply read and committed, and adds what the scheduler needs to know about the host.
@@ -174,7 +184,13 @@ impl Stages {
             defer.is_some() && is_small && feedback.extra_delay_ms == 0 && self.renderer.is_none();
         let mut deferral = None;
         if may_defer && let Some(sender) = defer {
-            deferral = Some(Deferral { sender, result: host, feedback: feedback.clone(), has_links: false });
+            deferral = Some(Deferral {
+                sender,
+                result: host,
+                feedback: feedback.clone(),
+                has_links: false,
+                is_plain: plan.is_plain(),
+            });
         }
 
         let visited = self.run_stages(plan, reply, max_body.is_some(), &mut deferral, draft).await;
@@ -270,7 +286,7 @@ impl Stages {
             trace_id: format!("{:032x}", plan.identity),
             ..PageRecord::default()
         };
-        let mut draft = Draft { page, ..Draft::default() };
+        let mut draft = Draft { page, evidence: evidence::of_plan(plan), ..Draft::default() };
         draft.optional.refetched = plan.revisit.granted.lost;
         draft.optional.content = self.extractor.adds_content().then_some(None);
         draft.optional.metadata = self.extractor.metadata.then(Default::default);
@@ -290,6 +306,14 @@ impl Stages {
             if reason == SkipReason::Action {
                 self.reporter.stats().count_actions(action::pattern(&plan.work.url), 1);
             }
+            return Some(Finding::new(End::Refused(ErrorCode::Action), None));
+        }
+        if let Some(pattern) = plan.revisit.briefing.action.as_ref().filter(|_| plan.memory.body.is_none()) {
+            let text = format!(
+                "two links like {pattern} have only redirected back to known pages, and may have changed the site; the others are skipped. If they only read, pass --follow-action REGEX"
+            );
+            draft.diagnostics.warn("actions", text);
+            self.reporter.stats().count_actions(pattern.clone(), 1);
             return Some(Finding::new(End::Refused(ErrorCode::Action), None));
         }
         let file = self.downloads.recent(plan)?;

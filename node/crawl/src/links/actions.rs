@@ -1,7 +1,9 @@
 //! Decides which URLs a crawl with credentials leaves alone, because they may change the site. A core.
 
-use dolomedes_document::url::action::{self, Sign};
-use dolomedes_document::url::pattern::UrlPatterns;
+use dolomedes_document::url::{
+    action::{self, Sign},
+    pattern::UrlPatterns,
+};
 use dolomedes_sink::record::SkipReason;
 use http::Method;
 use url::{Position, Url};
@@ -17,16 +19,23 @@ pub(crate) struct ActionGuard {
     follows_logout: bool,
     /// The patterns of `--follow-action`.
     allowed: UrlPatterns,
+    /// Those of `--safe-link`.
+    safe: UrlPatterns,
 }
 
 impl ActionGuard {
     pub(crate) fn new(config: &CrawlConfig) -> Self {
-        Self { follows_logout: config.run.follow_logout, allowed: config.run.follow_actions.clone() }
+        Self {
+            follows_logout: config.run.follow_logout,
+            allowed: config.run.follow_actions.clone(),
+            safe: config.run.safe_links.clone(),
+        }
     }
 
     /// Why a discovered URL is skipped.
     pub(crate) fn check(&self, url: &Url) -> Option<SkipReason> {
-        self.judge(url, action::sign(url)?)
+        let is_unnamed = !self.safe.patterns().is_empty() && !self.safe.is_match(url);
+        self.judge(url, action::sign(url).or(is_unnamed.then_some(Sign::Verb))?)
     }
 
     /// The same for a link whose markup shows an action.

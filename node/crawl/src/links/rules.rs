@@ -155,7 +155,8 @@ impl LinkRules {
             (SkipReason::Exclude, !job.exclude.is_empty()),
         ];
         Ok(Self {
-            actions: credentials::are_in_crawl(config).then(|| ActionGuard::new(config)),
+            actions: (credentials::are_in_crawl(config) || !config.run.safe_links.patterns().is_empty())
+                .then(|| ActionGuard::new(config)),
             scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,

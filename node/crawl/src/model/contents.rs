@@ -65,6 +65,35 @@ pub(crate) struct Contents {
     /// Whether rules have made requests from it.
     #[prost(bool, tag = "12")]
     pub leads_on: bool,
+    /// Whether robots.txt has kept the visit from making its request.
+    #[prost(bool, tag = "13")]
+    pub is_disallowed: bool,
+    /// Whether its request has another method than GET, and so is never repeated for a doubt.
+    #[prost(bool, tag = "14")]
+    pub is_post: bool,
+    /// Present for a page of a listing.
+    #[prost(message, optional, tag = "15")]
+    pub place: Option<Place>,
+}
+
+/// Where a page is in its listing, and when it was read.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Place {
+    /// The hash of its request without the page number.
+    #[prost(fixed64, tag = "1")]
+    pub series: u64,
+    #[prost(fixed64, optional, tag = "2")]
+    pub next: Option<u64>,
+    /// The number of entries that it states for the listing.
+    #[prost(uint64, optional, tag = "3")]
+    pub total: Option<u64>,
+    #[prost(uint64, tag = "4")]
+    pub round: u64,
+    /// The worker that has read it, and its incarnation.
+    #[prost(uint64, tag = "5")]
+    pub worker: u64,
+    #[prost(uint64, tag = "6")]
+    pub epoch: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -7,6 +7,7 @@ use dolomedes_rules::Problem;
 
 use super::{
     error_code::ErrorCode,
+    omission::Omission,
     shortfall::{Kind, describe},
 };
 
@@ -23,6 +24,8 @@ enum Class {
     Loss(Kind),
     /// A shortfall whose details the record or its items have elsewhere.
     Summary(Kind),
+    /// An entry of the account that is no loss.
+    Omission(Omission),
 }
 
 /// The diagnostics of one page, in the order in which the stages have found them.
@@ -48,6 +51,26 @@ impl Diagnostics {
     /// Adds a loss of data that other notes, or other keys of the record, explain.
     pub(crate) fn summarize(&mut self, kind: Kind, cause: impl Into<String>) {
         self.add(Class::Summary(kind), cause.into());
+    }
+
+    /// Adds something that is left out, but not lost.
+    pub(crate) fn omit(&mut self, omission: Omission) {
+        if !omission.is_guess() {
+            self.note(omission.cause());
+        }
+        self.add(Class::Omission(omission), String::new());
+    }
+
+    pub(crate) fn omissions(&self) -> impl Iterator<Item = Omission> {
+        self.0.iter().filter_map(|(class, _)| match class {
+            Class::Omission(omission) => Some(*omission),
+            _ => None,
+        })
+    }
+
+    /// Whether the site does not offer the page, so that its failure is no loss.
+    pub(crate) fn is_not_offered(&self) -> bool {
+        self.omissions().any(|omission| !omission.is_guess())
     }
 
     /// Adds an error with its general description, unless a stage has named a more exact cause.
@@ -88,7 +111,8 @@ impl Diagnostics {
 
     /// The `notes` of the page's record.
     pub(crate) fn notes(&self) -> Vec<String> {
-        let notes = self.0.iter().filter(|(class, _)| !matches!(class, Class::Summary(_)));
+        let notes =
+            self.0.iter().filter(|(class, _)| !matches!(class, Class::Summary(_) | Class::Omission(_)));
         notes.map(|(_, text)| text.clone()).collect()
     }
 
@@ -103,7 +127,7 @@ impl Diagnostics {
     fn losses(&self) -> impl Iterator<Item = (Kind, &String)> {
         self.0.iter().filter_map(|(class, text)| match class {
             Class::Loss(kind) | Class::Summary(kind) => Some((*kind, text)),
-            Class::Note | Class::Warning(_) => None,
+            Class::Note | Class::Warning(_) | Class::Omission(_) => None,
         })
     }
 
@@ -116,18 +140,19 @@ impl Diagnostics {
         self.losses().any(|(kind, _)| !matches!(kind, Kind::Field | Kind::Download | Kind::Encoding))
     }
 
-    /// The first loss of each kind.
+    /// The first loss of each kind, and the omissions.
     pub(crate) fn shortfalls(&self, url: &str, retryable: bool) -> Vec<Shortfall> {
         // Whatever else goes wrong with a cut body follows from that.
         let is_cut = self.losses().any(|(kind, _)| matches!(kind, Kind::Page(ErrorCode::Body(_))));
 
         let mut shortfalls = Vec::<Shortfall>::new();
         for (kind, cause) in self.losses() {
-            let is_new = shortfalls.iter().all(|known| known.kind != kind.name());
+            let is_new = !self.is_not_offered() && shortfalls.iter().all(|known| known.kind != kind.name());
             if is_new && (!is_cut || matches!(kind, Kind::Page(_))) {
                 shortfalls.push(Shortfall { retryable, ..kind.at(url, cause) });
             }
         }
+        shortfalls.extend(self.omissions().map(|omission| omission.at(url)));
         shortfalls.truncate(MAX_PER_VISIT);
         shortfalls
     }

@@ -48,6 +48,9 @@ pub(crate) struct Body {
     /// How many downloads in a row a new date has prompted in vain.
     #[prost(uint32, tag = "12")]
     pub false_alarms: u32,
+    /// Whether some of its links were skipped as a trap.
+    #[prost(bool, tag = "13")]
+    pub has_trap: bool,
 }
 
 /// What is stored with a URL in the frontier.
@@ -79,6 +82,9 @@ pub(crate) struct Memory {
     /// Whether `redirect` is permanent.
     #[prost(bool, tag = "9")]
     pub has_moved: bool,
+    /// In a job with rules, the node that has made the last visit.
+    #[prost(uint64, optional, tag = "10")]
+    pub node: Option<u64>,
 }
 
 /// What a page of a listing should look like.

@@ -1,17 +1,20 @@
 //! The types that the scheduler, the stages and the wiring share. Cores.
 
+pub(crate) mod answer;
 pub(crate) mod bottleneck;
 pub(crate) mod cause;
 pub(crate) mod challenge;
 pub(crate) mod contents;
 pub(crate) mod diagnostics;
 pub(crate) mod error_code;
+pub(crate) mod evidence;
 pub(crate) mod exchange_times;
 pub(crate) mod job;
 pub(crate) mod known;
 pub(crate) mod large_body;
 pub(crate) mod legacy;
 pub(crate) mod memory;
+pub(crate) mod omission;
 pub(crate) mod overload;
 pub(crate) mod preferences;
 pub(crate) mod revisit;

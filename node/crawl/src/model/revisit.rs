@@ -17,6 +17,7 @@ pub(crate) struct Revisit {
     /// The host's politeness delay, for a visit that takes several requests.
     pub pause_ms: u64,
     pub trust: HostTrust,
+    pub briefing: super::evidence::Briefing,
 }
 
 impl Revisit {

@@ -61,6 +61,14 @@ pub(crate) enum Kind {
     Unreconciled,
     /// A crash has forked a chain of requests.
     Duplicated,
+    /// Many URLs of a host give one answer.
+    SameAnswer,
+    /// Pages are empty until their scripts run.
+    Shells,
+    /// A listing repeats some entries in place of others.
+    Unstable,
+    /// robots.txt has begun to disallow pages with items.
+    Disallowed,
     /// A later round has not got a single page.
     NothingReached,
 }
@@ -90,6 +98,10 @@ impl Kind {
             Self::GoneHeld => "gone_held",
             Self::Unreconciled => "items_unreconciled",
             Self::Duplicated => "items_duplicated",
+            Self::SameAnswer => "same_answer",
+            Self::Shells => "script_shells",
+            Self::Unstable => "listing_unstable",
+            Self::Disallowed => "items_disallowed",
             Self::NothingReached => NOTHING_REACHED,
         })
     }
@@ -129,6 +141,16 @@ impl Kind {
             }
             Self::Unreconciled => "leave out fields that change at each request, or divide the job",
             Self::Duplicated => "give the rule a `key`, which drops duplicates, and submit the job again",
+            Self::SameAnswer => {
+                "look at it in a browser, and give the crawl the cookie of a gate or a login, or wait for the site"
+            }
+            Self::Shells => "pass --render auto",
+            Self::Unstable => {
+                "request an order without ties, such as by id, or if the repeats are meant, leave the total out of the rule and pass --accept-gone once"
+            }
+            Self::Disallowed => {
+                "ask the site's owner for access, or pass --accept-gone to delete those items"
+            }
             Self::NothingReached => {
                 "ask `dolomedes why` or `job why` about a seed, which robots.txt may now disallow"
             }
@@ -136,14 +158,19 @@ impl Kind {
     }
 
     pub(crate) fn at(self, url: &str, cause: &str) -> Shortfall {
-        Shortfall {
-            kind: self.name().into(),
-            url: url[..url.floor_char_boundary(MAX_URL_BYTES)].to_owned(),
-            // Parts of it come from servers.
-            cause: cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].replace(char::is_control, " "),
-            remedy: self.remedy().to_owned(),
-            retryable: false,
-        }
+        entry(self.name().into(), url, cause, self.remedy())
+    }
+}
+
+/// An entry of the account, within its size limit.
+pub(super) fn entry(kind: String, url: &str, cause: &str, remedy: &str) -> Shortfall {
+    Shortfall {
+        kind,
+        url: url[..url.floor_char_boundary(MAX_URL_BYTES)].to_owned(),
+        // Parts of it come from servers.
+        cause: cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].replace(char::is_control, " "),
+        remedy: remedy.to_owned(),
+        retryable: false,
     }
 }
 

@@ -23,6 +23,10 @@ fn name(url: &Url) -> &str {
     segment.split(['.', ';']).next().unwrap_or_default()
 }
 
+pub(crate) fn is_sign_in_page(url: &Url) -> bool {
+    is_one_of(&SIGN_IN, name(url))
+}
+
 /// Whether a redirect from `source` may lead to a login: by a segment of its path, or because it takes `source` along.
 pub(crate) fn may_sign_in(target: &Url, source: &Url) -> bool {
     let is_step = |name: &str| {
@@ -40,7 +44,7 @@ pub(crate) struct SignIns(Mutex<(u64, u32)>);
 impl SignIns {
     /// Counts a redirect to `target`, and returns whether it is one of many to a sign-in page.
     pub(crate) fn is_repeated(&self, target: &Url) -> bool {
-        if !is_one_of(&SIGN_IN, name(target)) {
+        if !is_sign_in_page(target) {
             return false;
         }
         let page = xxh3_64(target[..Position::AfterPath].as_bytes());

@@ -206,7 +206,8 @@ impl Task {
         let details = if input.remaining() > 0 { input.bytes()? } else { &[] };
         let mut details = Details::unpack(details).ok_or_else(|| input.error("unreadable request"))?;
         // The pages before it were those of an earlier round.
-        details.request.iter_mut().filter(|_| is_due).for_each(|request| request.paging = None);
+        let is_new_round = is_due && granted.as_ref().is_some_and(|granted| !granted.is_repeat);
+        details.request.iter_mut().filter(|_| is_new_round).for_each(|request| request.paging = None);
         input.finish()?;
         Ok((Self { url, depth, kind, via, referrer }, details))
     }
@@ -230,8 +231,9 @@ pub(crate) fn respell(canonical: &Url, spelling: &str) -> Option<Url> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(128))]

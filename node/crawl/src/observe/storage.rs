@@ -99,7 +99,7 @@ fn is_job(queue: &QueueInfo) -> bool {
 fn shortfalls(samples: &mut Samples, group: &Group, queue: &QueueInfo) {
     let account =
         group.view(|reader, generation| State::new(reader, group.number(), generation).account(queue.id));
-    for total in account.unwrap_or_default().totals {
+    for total in account.unwrap_or_default().totals.into_iter().filter(|total| total.example.is_loss()) {
         let labels = [KeyValue::new("queue", queue.name.clone()), KeyValue::new("kind", total.example.kind)];
         samples.gauge(
             "crawler_shortfalls",

@@ -11,6 +11,9 @@ const MAX_PROBE_URL: usize = 2_048;
 /// Responses with 503 and no `Retry-After` in a row that lead to a probe.
 const UNAVAILABLE_BEFORE_PROBE: u32 = 2;
 
+/// Stands for the status of a rejection that looks like a page or a redirect.
+const NOTICE: u32 = 200;
+
 /// When the breaker for 403 and 429 opens, and for how long.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RejectionRules {
@@ -94,6 +97,9 @@ impl RejectionBreaker {
     }
 
     pub(crate) fn reason(&self) -> String {
+        if self.status == NOTICE {
+            return "one answer in place of every page".to_owned();
+        }
         format!("status {}", self.status)
     }
 
@@ -101,6 +107,7 @@ impl RejectionBreaker {
         &self.served
     }
 
+    /// `url` is empty if a probe cannot repeat the request.
     pub(crate) fn on_result(
         &mut self,
         rules: &RejectionRules,
@@ -125,20 +132,47 @@ impl RejectionBreaker {
                 if !is_probe {
                     return None;
                 }
-                self.rejected_probes = self.rejected_probes.saturating_add(1);
-                if self.rejected_probes <= rules.probes {
-                    return Some(Transition::Opened);
-                }
-                self.given_up_until_ms = now_ms.saturating_add(rules.cooldown_ms);
-                return Some(Transition::GaveUp);
+                return Some(self.on_rejected_probe(rules.probes, rules, now_ms));
             }
-            FetchResult::Response { status: 200..=299 | 304, .. } if url.len() <= MAX_PROBE_URL => {
+            FetchResult::Response { status: 200..=299 | 304, .. }
+                if (1..=MAX_PROBE_URL).contains(&url.len()) =>
+            {
                 url.clone_into(&mut self.served)
             }
             FetchResult::Failed | FetchResult::Abandoned if !is_probe => return None,
             // A probe without a response leaves the host to the retries and to the breaker for network errors.
             _ => {}
         }
+        self.close()
+    }
+
+    /// A page that was good has given a notice. The host is paused at least once, so that the pages with that notice are repeated.
+    pub(crate) fn on_notice(&mut self, rules: &RejectionRules, now_ms: u64) -> Transition {
+        self.status = NOTICE;
+        self.on_rejected_probe(rules.probes.max(1), rules, now_ms)
+    }
+
+    fn on_rejected_probe(&mut self, allowed: u32, rules: &RejectionRules, now_ms: u64) -> Transition {
+        self.rejected_probes = self.rejected_probes.saturating_add(1);
+        if self.rejected_probes <= allowed {
+            return Transition::Opened;
+        }
+        self.given_up_until_ms = now_ms.saturating_add(rules.cooldown_ms);
+        Transition::GaveUp
+    }
+
+    /// How long it stays open. A notice may be a short outage, so its pauses begin at `first_ms` and triple.
+    pub(crate) fn pause_ms(&self, rules: &RejectionRules, first_ms: u64) -> u64 {
+        if self.status != NOTICE {
+            return rules.cooldown_ms;
+        }
+        first_ms
+            .saturating_mul(3u64.saturating_pow(self.rejected_probes.saturating_sub(1)))
+            .min(rules.cooldown_ms)
+    }
+
+    pub(crate) fn close(&mut self) -> Option<Transition> {
+        self.given_up_until_ms = 0;
         self.rejections = 0;
         (std::mem::take(&mut self.rejected_probes) > 0).then_some(Transition::Closed)
     }

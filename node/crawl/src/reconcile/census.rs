@@ -1,6 +1,6 @@
 //! What the inventories of all pages say together: where each key is, how many items there are, and what may be unseen. A core.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use dolomedes_items::{RuleVersion, Symptom};
 use dolomedes_raft::command::{
@@ -12,7 +12,7 @@ use dolomedes_raft::command::{
 use dolomedes_rules::Profile;
 use prost::Message as _;
 
-use super::{drift::Counts, reach::Root};
+use super::{drift::Counts, listings::Listings, reach::Root};
 use crate::model::{
     contents::{Contents, Origin, short},
     shortfall::Kind,
@@ -76,7 +76,7 @@ pub(super) struct Page {
     /// The position of its queue.
     pub shard: u8,
     /// `None` if it is not visited any more.
-    root: Option<Root>,
+    pub root: Option<Root>,
     pub stored_reach: Reach,
     pub state: State,
     pub attempt: Attempt,
@@ -85,6 +85,10 @@ pub(super) struct Page {
     pub repeats: u32,
     pub lacks_ids: bool,
     pub is_listing: bool,
+    pub is_post: bool,
+    pub is_disallowed: bool,
+    /// Visits in a row with its latest result.
+    pub streak: u32,
     /// The site still leads to it, but the rules have found no key on it, or it redirects for the time being.
     pub is_blank: bool,
     /// Whether it is only requested with data from another page.
@@ -153,6 +157,11 @@ pub(super) struct Census {
     /// By rule, the pages that were requested for their item and have none, whether or not they ever had.
     pub empty_pages: BTreeMap<String, u64>,
     pub doubts: Doubts,
+    pub listings: Listings,
+    /// Whether the seeds lead to any page that could be read.
+    pub has_live_seed: bool,
+    /// The rules that have several items on some page, so that they may have none on another.
+    pub plural_rules: BTreeSet<String>,
     pub shortfalls: Account,
     /// The time since the least recent visit of a listing's page, if that was before this pass.
     pub listing_age_ms: Option<u64>,
@@ -179,7 +188,7 @@ pub(super) struct Census {
     diversions: Vec<Diversion>,
     targets: HashMap<u64, u64>,
     /// The rule of each listing's page, and what a redirect to it means.
-    listings: HashMap<u64, (String, Landing)>,
+    landings: HashMap<u64, (String, Landing)>,
     /// By rule, a second page that repeats the first, or `None` once any differs.
     repeated: BTreeMap<String, Option<String>>,
 }
@@ -195,7 +204,8 @@ impl Census {
             + self.sightings.len()
             + self.unkeyed.len()
             + self.targets.len()
-            + self.listings.len()
+            + self.landings.len()
+            + self.listings.size
     }
 
     pub(super) fn add(
@@ -219,6 +229,9 @@ impl Census {
             repeats: 0,
             lacks_ids: false,
             is_listing: false,
+            is_post: false,
+            is_disallowed: false,
+            streak: 0,
             is_blank: false,
             is_built: false,
         };
@@ -241,6 +254,10 @@ impl Census {
         page.losses = (history.losses != Losses::default()).then(|| Box::new(history.losses));
         page.repeats = history.repeats;
         page.lacks_ids = latest.lacks_ids;
+        page.is_post = latest.is_post;
+        page.is_disallowed = latest.is_disallowed;
+        page.streak = history.streak;
+        self.has_live_seed |= root == Some(Root::Seed) && page.state == State::Read;
         page.is_listing = latest.listing.is_some();
         // A rule runs only on a page that matches its `expect.page`.
         let is_valid =
@@ -260,7 +277,7 @@ impl Census {
             }
         }
         if root.is_some() {
-            self.add_items(id, &stock, is_reached, rules);
+            self.add_items(id, &stock, page.is_built, is_reached, rules);
         } else if page.is_built && !page.is_listing {
             self.stranded +=
                 latest.rules.iter().filter(|rule| rule.keys.is_empty()).map(|rule| rule.items).sum::<u64>();
@@ -272,6 +289,9 @@ impl Census {
                 && status.backlog.since.is_none_or(|since| history.at < since || !self.has_ended)
             {
                 self.listing_age_ms = self.listing_age_ms.max(Some(status.now.saturating_sub(history.at)));
+            }
+            if page.state == State::Read {
+                self.listings.add(id, &stock, (shard, status.round), self.follows_only);
             }
             self.add_failures(id, stock);
         }
@@ -302,14 +322,19 @@ impl Census {
         }
     }
 
-    fn add_items(&mut self, page: u64, stock: &Stock, is_reached: bool, rules: &RuleVersion) {
+    fn add_items(&mut self, page: u64, stock: &Stock, is_built: bool, is_reached: bool, rules: &RuleVersion) {
         if self.keeps_pages {
             self.unkeyed.extend(&stock.latest.unkeyed);
         }
         for rule in &stock.latest.rules {
-            let has_own_item = rules
-                .profile(&rule.name)
-                .is_some_and(|it| !it.has_each && !it.checks_pages && !it.key.is_empty());
+            let is_list = stock.latest.listing.is_some() || rule.is_empty_list;
+            let has_own_item = rules.profile(&rule.name).is_some_and(|it| {
+                let is_wanted = !it.key.is_empty() || is_built && !it.has_each && !it.fields.is_empty();
+                is_wanted && !it.checks_pages && (!it.has_each || !is_list)
+            });
+            if rule.items > 1 && rules.profile(&rule.name).is_some_and(|it| it.has_each) {
+                self.plural_rules.insert(rule.name.clone());
+            }
             if is_reached
                 && has_own_item
                 && rule.items == 0
@@ -352,7 +377,7 @@ impl Census {
         match (history.latest.coverage(), latest.listing) {
             (Coverage::Partial, listing) => {
                 if listing.is_some() || earlier.as_ref().map_or(latest.may_list, |it| it.listing.is_some()) {
-                    self.listings.insert(id, (listing.unwrap_or_default(), Landing::Substitute));
+                    self.landings.insert(id, (listing.unwrap_or_default(), Landing::Substitute));
                     self.doubts.listing = Some(latest.url);
                 } else if earlier.is_none() && history.streak <= NEW_PAGE_VISITS {
                     self.doubts.new_page = Some(latest.url);
@@ -384,7 +409,7 @@ impl Census {
                     Origin::Redirect => Landing::Substitute,
                     _ => Landing::Sibling,
                 };
-                self.listings.insert(id, (rule, landing));
+                self.landings.insert(id, (rule, landing));
             }
             _ => {}
         }
@@ -395,12 +420,13 @@ impl Census {
         self.pages.sort_unstable_by_key(|page| short(page.id));
         self.sightings.sort_unstable();
         self.unkeyed.sort_unstable();
+        self.listings.finish();
         for Diversion { mut page, url, rule, is_numbered, is_sudden } in std::mem::take(&mut self.diversions)
         {
             for _ in 0..=MAX_HOPS {
                 page = self.targets.get(&page).copied().unwrap_or(page);
             }
-            match self.listings.get(&page).filter(|(own, _)| *own == rule) {
+            match self.landings.get(&page).filter(|(own, _)| *own == rule) {
                 Some((_, Landing::Substitute)) => continue,
                 // Past its end, a listing may redirect to its first or last page. That has to last.
                 Some((_, Landing::Sibling)) if !is_sudden => continue,

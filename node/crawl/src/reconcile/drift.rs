@@ -33,6 +33,9 @@ pub(super) struct Counts {
 pub(super) struct Baseline {
     #[prost(btree_map = "string, message", tag = "1")]
     pub rules: BTreeMap<String, RuleBaseline>,
+    /// The most entries that the listings have repeated in a sound round.
+    #[prost(uint64, optional, tag = "2")]
+    pub repeated: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -6,11 +6,17 @@ use dolomedes_raft::command::{
     reconcile::{KeyEntry, Status},
 };
 
-use super::census::{Census, NEW_PAGE_VISITS, Page, Sighting, State};
+use super::{
+    census::{Census, NEW_PAGE_VISITS, Page, Sighting, State},
+    reach::Root,
+};
 use crate::model::contents::{checksum, short};
 
 /// How long the row of a gone item is kept, in case its line is lost with a node.
 const TOMBSTONE_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+
+/// The round in a row from which a 404 counts although the site still links to the page.
+const LINKED_ROUNDS: u32 = 3;
 
 pub(super) enum Fate<'a> {
     /// The site has the item, or its page cannot say. `repeat` has a version that the output lacks.
@@ -23,6 +29,12 @@ pub(super) enum Fate<'a> {
     Awaited,
     /// Its own page has lost it, but is still linked. That may be an error page with status 200.
     Blank,
+    /// Its own page answers 404, but is still linked, or no seed works.
+    StillLinked,
+    /// It was on a listing earlier in this round, although not at the second reading.
+    Fleeting,
+    /// robots.txt has begun to disallow its page.
+    Disallowed,
     /// It is gone, unless too many others are.
     Vanished,
     /// It is gone, and needs its line.
@@ -38,6 +50,8 @@ pub(super) struct Judge<'a> {
     pub shards: &'a [Status],
     pub is_scheduled: bool,
     pub accepts_gone: bool,
+    /// Whether other nodes crawl the job too.
+    pub has_peers: bool,
 }
 
 /// The page that should have a key: the best linked, then its owner, then one with the same item.
@@ -95,8 +109,8 @@ impl Judge<'_> {
                 Some(State::Unknown) if claim.is_none_or(|(it, page)| it != page.attempt) => {
                     Fate::Settled(None)
                 }
-                Some(State::NotFound) => Fate::Gone,
-                Some(State::Read) => Fate::Vanished,
+                Some(State::NotFound) if !census.has_live_seed && !self.accepts_gone => Fate::StillLinked,
+                Some(State::NotFound | State::Read) => Fate::Vanished,
                 _ if !census.has_chains => Fate::Vanished,
                 _ => census.doubts.listing.as_deref().map_or(Fate::Vanished, Fate::Unconfirmed),
             };
@@ -121,10 +135,38 @@ impl Judge<'_> {
             && rule.is_some_and(|rule| !is_entry && !rule.key.is_empty());
         match label {
             Some(_) if may_be_error && !is_unlisted && !self.accepts_gone => Fate::Blank,
+            Some(_) if may_have_it && owner.is_some_and(|page| page.is_disallowed) => {
+                if self.accepts_gone {
+                    Fate::Vanished
+                } else {
+                    Fate::Disallowed
+                }
+            }
             _ if may_have_it => UNTOUCHED,
             None => Fate::Settled(None),
+            Some(_) if self.is_fleeting(census, row, owner) => Fate::Fleeting,
             Some(_) => self.of_missing(census, row, state, is_entry),
         }
+    }
+
+    fn is_fleeting(&self, census: &Census, row: &KeyRow, owner: Option<&Page>) -> bool {
+        let was_listed =
+            owner.is_none_or(|page| page.root.is_none() || page.root == Some(Root::Seed) && page.repeats > 0);
+        census.listings.are_reread && row.round == self.head.round && was_listed
+    }
+
+    /// For an item whose own page answers 404.
+    fn of_not_found<'c>(&self, census: &'c Census, row: &KeyRow) -> Fate<'c> {
+        if self.accepts_gone {
+            return Fate::Vanished;
+        }
+        // With other nodes, each of the earlier rounds has had two visits.
+        let visits = if self.has_peers { 2 * LINKED_ROUNDS - 1 } else { LINKED_ROUNDS };
+        let recent = census.page(short(row.owner)).filter(|page| page.streak < visits);
+        if !census.has_live_seed || recent.is_some_and(|page| page.root == Some(Root::Seed)) {
+            return Fate::StillLinked;
+        }
+        recent.and(census.doubts.listing.as_deref()).map_or(Fate::Vanished, Fate::Unconfirmed)
     }
 
     /// `state` is that of the page that had the item, if that still counts.
@@ -137,7 +179,7 @@ impl Judge<'_> {
     ) -> Fate<'c> {
         let is_not_found = state == Some(State::NotFound);
         if is_not_found && !is_entry {
-            return Fate::Gone;
+            return self.of_not_found(census, row);
         }
         let doubts = &census.doubts;
         let is_recent = self.head.round.saturating_sub(row.round) <= NEW_PAGE_VISITS.into();
@@ -153,7 +195,7 @@ impl Judge<'_> {
         if self.is_scheduled && missing_ms < age_ms {
             return Fate::Awaited;
         }
-        if is_not_found { Fate::Gone } else { Fate::Vanished }
+        if census.has_live_seed || self.accepts_gone { Fate::Vanished } else { Fate::StillLinked }
     }
 
     fn of_tombstone(&self, row: &KeyRow) -> Fate<'static> {

@@ -4,7 +4,9 @@
 mod census;
 mod drift;
 mod fate;
+mod guard;
 pub(crate) mod history;
+mod listings;
 mod pass;
 mod reach;
 
@@ -104,7 +106,7 @@ impl Reconciler {
         let started = Instant::now();
         if (is_overdue || has_ended) && second.iter().any(|status| status.backlog.since.is_some()) {
             tokio::select! {
-                done = pass::run(self, orders, second, has_ended) => done?,
+                done = pass::run(self, orders, second, has_ended, is_overdue) => done?,
                 lost = self.renew_lease() => lost?,
             }
         }

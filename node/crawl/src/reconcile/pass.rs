@@ -20,6 +20,7 @@ use super::{
     census::{Census, Stock},
     drift::Baseline,
     fate::{self, Fate, Judge},
+    guard::Absences,
     history,
     reach::{Reached, Root},
 };
@@ -53,12 +54,14 @@ async fn read(frontier: &Frontier, rows: Rows, after: Option<Fingerprint>) -> an
     frontier.survey(Survey { rows: rows.into(), after }).await?.context("the job no longer exists")
 }
 
-/// `statuses` are those of the queues with pages. `has_ended`: none of them has work.
+/// `statuses` are those of the queues with pages. `has_ended`: none of them has work. `is_overdue`: a schedule leaves no time for a
+/// second reading.
 pub(super) async fn run(
     own: &Reconciler,
     orders: &Orders,
     statuses: Vec<Status>,
     has_ended: bool,
+    is_overdue: bool,
 ) -> anyhow::Result<()> {
     let rules = &*own.extractor.current().context("the job has no rules")?;
     let (head, _) = own.frontier.head(own.queue);
@@ -71,6 +74,7 @@ pub(super) async fn run(
         shards: &statuses,
         is_scheduled: own.run.every_ms.is_some(),
         accepts_gone: own.run.accept_gone,
+        has_peers: own.frontier.crawlers() > 1,
     };
     let pass = Pass { own, orders, rules, head, shards: own.frontier.with_siblings(), judge };
     let Some(mut census) = pass.census(has_ended).await? else {
@@ -84,12 +88,29 @@ pub(super) async fn run(
         );
         return pass.conclude(account, &baseline).await;
     };
-    let (repeats, has_gone) = pass.repair_keys(&mut census).await?;
+    let mut absences = Absences::default();
+    let (mut repeats, has_gone) = pass.repair_keys(&mut census, &mut absences).await?;
+    if census.has_ended && !is_overdue && !census.doubts.is_open {
+        repeats.extend(absences.pages_to_read_again(&census, pass.judge.has_peers));
+    }
     if pass.edit_pages(&mut census, &repeats).await? > 0 && has_ended {
         // Their visits may change any verdict, and lead to another reconciliation.
         return Ok(());
     }
-    let held = pass.check_rules(&mut census, &mut baseline);
+    let mut held = pass.check_rules(&mut census, &mut baseline);
+    let repeated = census.listings.repeated();
+    let usual_repeats = baseline.repeated.get_or_insert(repeated);
+    match absences
+        .objection(&census.listings, *usual_repeats)
+        .filter(|_| !own.run.accept_gone && census.has_ended)
+    {
+        Some(shortfall) => {
+            census.shortfalls.add(1, shortfall);
+            held.extend(census.counts.keys().cloned());
+        }
+        None => *usual_repeats = repeated.max(*usual_repeats),
+    }
+
     pass.warn_of_rules_without_results(&census);
     pass.check_orphans(&mut census);
     if has_gone {
@@ -221,7 +242,11 @@ impl Pass<'_> {
     }
 
     /// Gives each key to the right page, and counts the missing ones. Returns the pages to visit again, and whether any may be gone.
-    async fn repair_keys(&self, census: &mut Census) -> anyhow::Result<(HashSet<u64>, bool)> {
+    async fn repair_keys(
+        &self,
+        census: &mut Census,
+        absences: &mut Absences,
+    ) -> anyhow::Result<(HashSet<u64>, bool)> {
         let mut repeats = HashSet::new();
         let mut has_gone = false;
         let mut unconfirmed = (0, String::new());
@@ -234,8 +259,11 @@ impl Pass<'_> {
             for entry in keys {
                 let label = self.judge.label(&entry.row);
                 let fate = self.judge.fate(census, &entry, label.as_ref());
-                let is_present = matches!(fate, Fate::Present { .. });
-                let has_vanished = matches!(fate, Fate::Vanished | Fate::Blank);
+                let is_present = matches!(fate, Fate::Present { .. } | Fate::Fleeting | Fate::Disallowed);
+                let has_vanished = matches!(fate, Fate::Vanished | Fate::Blank | Fate::StillLinked);
+                if matches!(fate, Fate::Vanished | Fate::StillLinked) {
+                    absences.owners.insert(short(entry.row.owner));
+                }
                 let is_blank = matches!(fate, Fate::Blank);
                 let is_unkeyed = label.as_ref().is_some_and(|label| label.missed_in.is_some());
                 // The page that has lost a change may be forgotten before the item is seen again.
@@ -250,6 +278,16 @@ impl Pass<'_> {
                     Fate::Awaited => wanted = wanted.or(Some(Edit::Missing(()))),
                     Fate::Unconfirmed(url) => unconfirmed = (unconfirmed.0 + 1, url.to_owned()),
                     Fate::Blank => {}
+                    Fate::Fleeting => absences.fleeting += 1,
+                    Fate::StillLinked => {
+                        let cause = "an item's page is not found, but the item is kept, because that page is still linked or no seed works";
+                        census.shortfalls.add(1, Kind::GoneUnconfirmed.at(&entry.row.url, cause));
+                    }
+                    Fate::Disallowed => {
+                        let cause =
+                            "robots.txt now disallows the page of an item, which keeps its old values";
+                        census.shortfalls.add(1, Kind::Disallowed.at(&entry.row.url, cause));
+                    }
                     Fate::OutOfSight => out_of_sight += 1,
                     Fate::Vanished | Fate::Gone => has_gone = true,
                 }
@@ -352,7 +390,9 @@ impl Pass<'_> {
                     "a page that is still linked has lost its item of rule `{name}`, which is kept, because that may be an error page (`expect.page` tells them apart)"
                 );
                 census.shortfalls.add(*count, Kind::GoneUnconfirmed.at(url, &cause));
-            } else if let Some(count) = census.empty_pages.get(name) {
+            } else if let Some(count) =
+                census.empty_pages.get(name).filter(|_| !census.plural_rules.contains(name))
+            {
                 let text = format!(
                     "{count} pages that were requested for rule `{name}` have no item; they may be error pages, which `expect.page` tells apart"
                 );

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes_raft::command::{LeaseRef, MessageId, PolitenessUpdate};
+use dolomedes_raft::command::{LeaseRef, MessageId, PolitenessUpdate, rounds::Recurring};
 
 use super::{
     demand::Demand,
@@ -52,6 +52,8 @@ pub(crate) struct Host {
     /// For the queued URLs that are recrawled.
     pub(crate) revisits: BTreeMap<MessageId, Revisit>,
     pub(crate) in_flight: u32,
+    /// The requests in flight whose patterns are on trial.
+    pub(crate) on_trial: Vec<(MessageId, u32)>,
     pub(crate) ready_left: u64,
     /// Links to this host in its own results that wait for their commit. The lease is kept for them.
     pub(crate) unsent_links: u64,
@@ -81,12 +83,28 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Expires the robots.txt verdict at the first URL of each refresh, which must see the site as a new crawl would.
-    pub(crate) fn on_refresh(&mut self, refreshes: u64) {
-        if refreshes <= self.session.refreshes {
-            return;
+    /// Takes what the frontier says about a URL that has been granted.
+    pub(crate) fn on_revisit(&mut self, granted: &Recurring) {
+        // A refresh must see the site as a new crawl would.
+        let is_refresh = granted.refreshes > self.session.refreshes;
+        self.session.refreshes = self.session.refreshes.max(granted.refreshes);
+
+        // If a filter has answered for the page, it has done so for robots.txt too.
+        let doubts = &mut self.session.doubts;
+        let is_filtered = granted.is_repeat && std::mem::take(&mut doubts.referrals.is_blanket);
+
+        // A block outlasts the short rounds of a schedule.
+        let was_blocked = doubts.notices.is_blocked();
+        let keeps_block = was_blocked && !is_refresh;
+        if !keeps_block && doubts.enter_round(granted.round) && was_blocked {
+            self.session.breaker.close();
         }
-        self.session.refreshes = refreshes;
+        if is_refresh || is_filtered {
+            self.expire_robots();
+        }
+    }
+
+    pub(crate) fn expire_robots(&mut self) {
         if let Robots::Known(verdict) = &mut self.robots {
             Arc::make_mut(verdict).expire();
         }
@@ -95,7 +113,10 @@ impl Host {
     /// Approximate memory use.
     pub(crate) fn bytes(&self) -> usize {
         let task = self.queue.front().map_or(0, |next| size_of::<LeasedTask>() + 2 * next.task.url.len());
-        size_of::<Self>() + self.robots_bytes + self.session.cookies.len() + self.queue.len() * task
+        size_of::<Self>()
+            + self.robots_bytes
+            + prost::Message::encoded_len(&self.session)
+            + self.queue.len() * task
     }
 
     /// Whether it has no URL queued, in flight or being claimed.
@@ -118,9 +139,9 @@ impl Host {
         }
     }
 
-    /// Whether the breaker for 403 and 429 allows only a probe.
+    /// Whether the breaker or a doubt allows only a probe.
     pub(crate) fn needs_probe(&self) -> bool {
-        self.session.breaker.needs_probe(&self.rejection_rules)
+        self.session.breaker.needs_probe(&self.rejection_rules) || self.session.doubts.probe().is_some()
     }
 
     /// Target length of the local queue.

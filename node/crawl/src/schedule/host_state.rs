@@ -49,7 +49,7 @@ impl Identity {
     }
 }
 
-/// The cookies of a host, its 403/429 circuit breaker, and the trust in its 304s.
+/// The cookies of a host, its 403/429 circuit breaker, the trust in its 304s, and the doubts about its answers.
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Session {
@@ -66,6 +66,8 @@ pub(crate) struct Session {
     pub refreshes: u64,
     #[prost(message, optional, tag = "5")]
     pub trust: Option<HostTrust>,
+    #[prost(message, required, tag = "6")]
+    pub doubts: super::doubts::Doubts,
 }
 
 impl Session {

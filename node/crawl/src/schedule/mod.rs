@@ -4,6 +4,7 @@ mod claim_size;
 pub(crate) mod concurrency;
 pub(crate) mod dead_hosts;
 mod demand;
+pub(crate) mod doubts;
 mod due;
 pub(crate) mod host;
 pub(crate) mod host_state;

@@ -6,11 +6,14 @@
 
 mod claims;
 mod classes;
+mod evidence;
 mod feedback;
 mod groups;
 mod leases;
 mod permits;
 mod prefetch;
+mod probes;
+mod referrals;
 mod results;
 mod steps;
 mod waits;
@@ -21,11 +24,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use dolomedes_document::url::scope::Scope;
+use dolomedes_document::url::{pattern::UrlPatterns, scope::Scope};
 use dolomedes_raft::command::LeaseRef;
 
-pub(crate) use self::feedback::Feedback;
 pub use self::steps::{ClaimPlan, HostId, LeaseUpdate, Returned, Start};
+pub(crate) use self::{evidence::Ending, feedback::Feedback};
 use self::{
     groups::{GroupEvent, Groups},
     prefetch::Prefetch,
@@ -34,6 +37,7 @@ use super::{
     claim_size::ClaimSize,
     concurrency::ConcurrencyLimit,
     dead_hosts::DeadHosts,
+    doubts::{Conclusion, referral::FilterWatch},
     due::{Class, DueHosts},
     host::{Host, MAX_LOCAL_HOLD_MS, Robots},
     host_state::Identity,
@@ -137,6 +141,17 @@ pub struct HostScheduler {
     prefetch: Option<Prefetch>,
     /// Until when the host that was released last has to wait, and why.
     released_wait: Option<(u64, Bottleneck)>,
+    /// See [`Self::set_login`].
+    login: Option<Vec<UrlPatterns>>,
+    /// See [`Self::set_node`].
+    node: Option<u64>,
+    /// Until this time, no other node is expected to take a referred host.
+    alone_until: u64,
+/// Requests in a row without a response, over all hosts, and whether any has had one.
+silence: u32,
+has_response: bool,
+    filter: FilterWatch,
+    conclusions: Vec<(Bytes, Conclusion)>,
 }
 
 impl HostScheduler {
@@ -177,6 +192,11 @@ impl HostScheduler {
             identity: None,
             prefetch: None,
             released_wait: None,
+            login: None,
+            node: None,
+            alone_until: 0, silence: 0, has_response: false,
+            filter: FilterWatch::default(),
+            conclusions: Vec::new(),
             limits,
         }
     }
@@ -368,6 +388,10 @@ impl HostScheduler {
                     return Some(Start::Robots { host: id, key, previous, pause_ms });
                 }
             };
+            // The end of the request on trial schedules the host again.
+            if self.login.as_ref().is_some_and(|allowed| !host.admit_next(allowed)) {
+                continue;
+            }
             let Some(work) = host.queue.pop_front() else { continue };
             host.in_flight += 1;
             self.in_flight += 1;
@@ -453,7 +477,9 @@ impl HostScheduler {
             host.pace.hold(now, host.pace.delay_ms());
         }
         host.robots_bytes = verdict.heap_bytes();
-        host.robots = Robots::Known(verdict);
+        // A portal may redirect to a name that does not resolve.
+let is_cut_short = redirected && verdict.failures() > 0;
+host.robots = Robots::Known(verdict); self.review_reach(id, if is_cut_short { FetchResult::Failed } else { result }, now);
         self.reclassify(id, now);
         self.take_signal(id, signal, now);
         self.after_robots(id, now);

@@ -43,6 +43,8 @@ pub(crate) struct Share {
     joined_at: u64,
     /// The remainder of [`REBALANCE_AFTER_MS`].
     rebalances: &'static [u64],
+    /// No host is claimed before this time.
+    idle_until: u64,
 }
 
 impl Share {
@@ -59,6 +61,7 @@ impl Share {
             asked: 0,
             joined_at: 0,
             rebalances: &[],
+            idle_until: 0,
         }
     }
 
@@ -105,11 +108,25 @@ impl Share {
 
     /// The earliest time of the next claim beyond the share.
     pub(crate) fn beyond_at(&self) -> u64 {
-        self.beyond_at
+        self.beyond_at.max(self.idle_until)
+    }
+
+    pub(crate) fn has_peers(&self) -> bool {
+        self.crawlers > 1
+    }
+
+    /// Leaves the next claims to the other nodes. In a broad crawl they claim all the time, and a pause would cost too much.
+    pub(crate) fn stand_back(&mut self, now: u64) {
+        if self.hosts <= MAX_BEYOND as u64 {
+            self.idle_until = now + 2 * self.every_ms;
+        }
     }
 
     /// How many of `wanted` new hosts to claim now, given that this node has leased `held`.
     pub(crate) fn ask(&mut self, wanted: usize, held: usize, now: u64) -> usize {
+        if now < self.idle_until {
+            return 0;
+        }
         let left = self.hosts().saturating_sub(held);
         if left > 0 || now < self.beyond_at {
             return wanted.min(left);

@@ -34,6 +34,7 @@ pub(crate) struct Draft {
     pub items: Bytes,
     pub skips: Skips,
     pub diagnostics: Diagnostics,
+    pub evidence: crate::model::evidence::Evidence,
     /// Its error status only says that a listing has no further page.
     pub is_past_end: bool,
     /// Present if the response holds only the start of its body.

@@ -1,7 +1,8 @@
 //! Whether a result is complete, as every command and API shows it. A core.
 
 use dolomedes_netproto::wire::v1;
-use dolomedes_raft::command::shortfalls::{Account, Shortfall, Total};
+use dolomedes_raft::command::shortfalls::{Account, NOT_FOLLOWED, NOT_OFFERED, Shortfall, Total};
+use serde::Serialize;
 
 use crate::model::shortfall::Kind;
 pub use crate::model::shortfall::{NOTHING_REACHED, SINK_REJECTED};
@@ -22,8 +23,56 @@ pub enum Progress {
     Stopped,
 }
 
+/// What a result leaves out without being incomplete.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Omissions {
+    /// The pages with links that were not followed, on a guess.
+    pub not_followed: Vec<v1::Shortfall>,
+    /// The pages that the site links to, but does not offer.
+    pub not_offered: Vec<v1::Shortfall>,
+}
+
+impl Omissions {
+    /// Those in an account.
+    pub fn of(account: &Account) -> Self {
+        let with_prefix = |prefix: &str| {
+            let mut list = Vec::new();
+            for total in &account.totals {
+                if let Some(kind) = total.example.kind.strip_prefix(prefix) {
+                    list.push(v1::Shortfall { kind: kind.to_owned(), ..shown(total.clone()) });
+                }
+            }
+            list
+        };
+        Self { not_followed: with_prefix(NOT_FOLLOWED), not_offered: with_prefix(NOT_OFFERED) }
+    }
+
+    /// The rest of the verdict's line.
+    fn text(&self) -> String {
+        let mut text = String::new();
+        for (heading, list) in
+            [("not followed, on a guess", &self.not_followed), ("not offered by the site", &self.not_offered)]
+        {
+            let kinds = Vec::from_iter(list.iter().map(|it| {
+                let noun = if it.count == 1 { "page" } else { "pages" };
+                format!("{} ({} {noun})", it.kind, it.count)
+            }));
+            if !kinds.is_empty() {
+                text += &format!("; {heading}: {}", kinds.join(", "));
+            }
+        }
+        text
+    }
+}
+
+fn shown(Total { count, example }: Total) -> v1::Shortfall {
+    let Shortfall { kind, url, cause, remedy, retryable } = example;
+    v1::Shortfall { kind, count, url, cause, remedy, retryable }
+}
+
 /// The verdict on a crawl with this account.
 pub fn of(mut account: Account, progress: Progress) -> v1::ShortfallList {
+    account.totals.retain(|total| total.example.is_loss());
     // No single URL has a shortfall if, say, robots.txt now disallows them all.
     if progress == Progress::ReachedNothing && account.totals.is_empty() {
         account.add(
@@ -37,16 +86,11 @@ pub fn of(mut account: Account, progress: Progress) -> v1::ShortfallList {
         Progress::Ended | Progress::ReachedNothing => Some(account.totals.is_empty()),
         Progress::Stopped => Some(false),
     };
-    let mut shortfalls = Vec::new();
-    for Total { count, example } in account.totals {
-        let Shortfall { kind, url, cause, remedy, retryable } = example;
-        shortfalls.push(v1::Shortfall { kind, count, url, cause, remedy, retryable });
-    }
-    v1::ShortfallList { complete, shortfalls }
+    v1::ShortfallList { complete, shortfalls: account.totals.into_iter().map(shown).collect() }
 }
 
 /// The verdict and the top causes, each line preceded by a line feed. `job` is the name of a cluster's job.
-pub fn text(list: &v1::ShortfallList, job: Option<&str>) -> String {
+pub fn text(list: &v1::ShortfallList, omissions: &Omissions, job: Option<&str>) -> String {
     let count = list.shortfalls.iter().fold(0u64, |sum, it| sum.saturating_add(it.count));
     let noun = if count == 1 { "shortfall" } else { "shortfalls" };
     let mut text = match (list.complete, count) {
@@ -56,6 +100,7 @@ pub fn text(list: &v1::ShortfallList, job: Option<&str>) -> String {
         (None, 0) => String::new(),
         (None, _) => format!("\n{count} {noun} so far"),
     };
+    text += &omissions.text();
     for v1::Shortfall { kind, count, url, cause, remedy, retryable } in list.shortfalls.iter().take(MAX_SHOWN)
     {
         text += &format!("\n  {count} {kind}: {cause}");

@@ -5,6 +5,7 @@ pub mod blocked;
 pub mod completeness;
 pub(crate) mod control;
 mod dead_seeds;
+pub mod faults;
 pub(crate) mod log;
 pub(crate) mod reporter;
 pub(crate) mod stats;

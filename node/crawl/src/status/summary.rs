@@ -102,6 +102,9 @@ pub struct FullSummary<'a> {
     /// The keys `complete` and `shortfalls`.
     #[serde(flatten)]
     pub completeness: ShortfallList,
+    /// The keys `not_followed` and `not_offered`.
+    #[serde(flatten)]
+    pub omissions: completeness::Omissions,
 }
 
 impl fmt::Display for FullSummary<'_> {
@@ -121,7 +124,7 @@ impl fmt::Display for FullSummary<'_> {
                 "    if they are other views of the rest, --exclude '{exclude}' --fresh leaves them out"
             )?;
         }
-        f.write_str(&completeness::text(&self.completeness, None))
+        f.write_str(&completeness::text(&self.completeness, &self.omissions, None))
     }
 }
 
@@ -184,7 +187,7 @@ impl Summary {
         }
         if !self.skipped.is_empty() {
             let links: u64 = self.skipped.values().sum();
-            writeln!(f, "  links skipped as traps: {links} (--traps off --fresh follows them)")?;
+            writeln!(f, "  links skipped as traps: {links} (--traps off follows them)")?;
             write_patterns(f, &self.skipped)?;
         }
         if !actions.is_empty() {

@@ -13,7 +13,10 @@ use dolomedes_raft::command::Counters;
 use dolomedes_sink::sink::{Progress, SinkStatus};
 use tokio::sync::Notify;
 
-use super::{activity::Activity, control::Control, dead_seeds::DeadSeeds, log::JobLog, stats::Stats};
+use super::{
+    activity::Activity, completeness::Omissions, control::Control, dead_seeds::DeadSeeds, faults::Faults,
+    log::JobLog, stats::Stats,
+};
 use crate::{
     model::bottleneck::Bottleneck,
     schedule::{dead_hosts::Tail, host_state::BlockedHost},
@@ -47,6 +50,8 @@ pub struct Watch {
     noticed: Notify,
     seeds_read: AtomicU64,
     completeness: Mutex<ShortfallList>,
+    omissions: Mutex<Omissions>,
+    pub(super) faults: Arc<Faults>,
     delivery: Mutex<Option<Progress>>,
     closed_sinks: OnceLock<Vec<SinkStatus>>,
     /// Set if the crawl is that of one shard.
@@ -74,6 +79,7 @@ impl Watch {
             activity: previous.activity.clone(),
             address_limit: previous.address_limit.clone(),
             shard: previous.shard,
+            faults: previous.faults.clone(),
             ..self
         }
     }
@@ -195,7 +201,14 @@ impl Watch {
         self.completeness.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn set_completeness(&self, list: ShortfallList) {
+    /// What it leaves out without being incomplete.
+    #[doc(hidden)]
+    pub fn omissions(&self) -> Omissions {
+        self.omissions.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_completeness(&self, omissions: Omissions, list: ShortfallList) {
+        *self.omissions.lock().unwrap_or_else(PoisonError::into_inner) = omissions;
         *self.completeness.lock().unwrap_or_else(PoisonError::into_inner) = list;
     }
 

@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 
 use super::prescan;
 
@@ -95,7 +95,13 @@ fn by_own_encoding<'a>(body: &'a [u8], by_header: &Decoded<'_>, is_xml: bool) ->
         .or_else(|| if is_xml { Some(UTF_8) } else { prescan::declared_late(body) });
     // Many encodings accept any bytes, but their text is almost never valid UTF-8.
     if !by_header.replaced && declared != Some(UTF_8) {
-        return None;
+        // Many servers send Latin-1 by default. Some Western text is also valid in a multi-byte encoding, so a guess must agree.
+        let is_multi_byte = by_header.encoding == WINDOWS_1252
+            && declared.is_some_and(|it| !it.is_single_byte())
+            && guess(body, None) != WINDOWS_1252;
+        if !is_multi_byte {
+            return None;
+        }
     }
     let encoding = declared.unwrap_or(UTF_8);
     if encoding.is_single_byte() && !by_header.encoding.is_single_byte() {

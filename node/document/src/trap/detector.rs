@@ -1,6 +1,6 @@
 //! Trap detection from fetched pages. A core.
 //!
-//! A page is *stale* if it yields neither text nor items that are new on its host. As stale pages of a URL pattern follow each
+//! A page is *stale* if it has neither [content](super::content) nor items that are new on its host. As stale pages of a URL pattern follow each
 //! other, links to the pattern first wait behind the others, are then sampled, and are finally skipped. A trap sustains itself
 //! through the links on its stale pages, so only those links are ever skipped. One page that yields something ends the run.
 
@@ -17,7 +17,13 @@ use lru::LruCache;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{SuspectedTrap, TrapKind, TrapRules, filters, pattern, shape, signature, suspect};
+use super::{
+    SuspectedTrap, TrapKind, TrapRules,
+    content::{Sample, Volatile},
+    filters, pattern, shape, signature,
+    signature::Reader,
+    suspect,
+};
 use crate::url::host_key;
 
 /// Hosts and patterns with counters. The least recently used are evicted; ordinary hosts need few or none.
@@ -30,6 +36,27 @@ const GROWTH_RUN: u32 = 3;
 const WAITING_RUN: u32 = 8;
 /// Link depth from which every URL is suspicious.
 const SUSPICIOUS_DEPTH: u32 = 1_000;
+
+/// Suspect pages of a pattern after which one is fetched twice.
+const FIRST_SAMPLE: u32 = 32;
+
+/// Pages that await their second fetch, and hosts with volatile places.
+const MAX_SAMPLES: NonZeroUsize = NonZeroUsize::new(128).unwrap();
+const MAX_VOLATILE_HOSTS: NonZeroUsize = NonZeroUsize::new(16_384).unwrap();
+
+/// For a page that only echoes its suspicious URL.
+const ECHO: Allowance = Allowance { sampled: 500, pattern: 500, host: 2_000, kind: None };
+
+/// For a day or month, because an archive may have nothing for years.
+const ARCHIVE: Allowance =
+    Allowance { sampled: 750, pattern: 1_500, host: 10_000, kind: Some(TrapKind::Calendar) };
+
+/// For a filtered listing of what its host has shown already.
+const SELECTION: Allowance =
+    Allowance { sampled: 100, pattern: 500, host: 10_000, kind: Some(TrapKind::Facets) };
+
+/// For such a listing that the site itself marks as not worth having.
+const SECONDARY_SELECTION: Allowance = Allowance { sampled: 10, pattern: 100, ..SELECTION };
 
 /// A successfully fetched page. Error pages are no evidence and must not be observed.
 pub struct Page<'a> {
@@ -49,38 +76,29 @@ pub struct Page<'a> {
     pub data: Option<u64>,
     /// Whether a new link extends its URL by the directory name by which that extends its referrer; see [`reproduces`].
     pub reproduces: bool,
-    /// See [`super::is_secondary`]. Such a page may be the only way to others, so this changes only the order of a crawl.
+    /// Whether it has links that are not known yet.
+    pub leads_on: bool,
+    /// See [`super::is_secondary`]. Such a page may be the only way to others, so this alone skips no link.
     pub is_secondary: bool,
 }
 
-/// In what sense a page is not new.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Likeness {
-    /// Its host has served the same content.
-    Duplicate,
-    /// Its URL is suspicious, and it differs from another page only in numbers and in words of that URL. Or it is a day or
-    /// month, and does not differ at all.
-    Template,
-    /// It is a filtered listing of what its host has shown already.
-    Selection,
-    /// It is a day or month that differs from another only in its date.
-    EmptyDate,
-}
-
 /// The stale pages in a row from which links are skipped. The weaker the evidence, the more it takes.
+#[derive(Clone, Copy)]
 struct Allowance {
     /// From here on, a page keeps only one of its links to the pattern.
     sampled: u32,
     pattern: u32,
     /// From here on, links to any pattern of the host are skipped.
     host: u32,
+    /// The trap that such pages are typical of.
+    kind: Option<TrapKind>,
 }
 
 /// Evidence that a page is part of a trap.
 pub struct Stale {
     /// Stale pages in a row on its host.
     run: u32,
-    likeness: Likeness,
+    allowance: Allowance,
     kind: TrapKind,
     /// Whether its referrer was stale too. Until then, nothing shows that such pages lead only to more of them.
     is_inherited: bool,
@@ -90,12 +108,16 @@ pub struct Stale {
 struct Counter {
     pages: u32,
     stale_run: u32,
+    suspects: u32,
 }
 
 #[derive(Debug)]
 struct State {
     counters: LruCache<u64, Counter>,
     contents: Vec<u64>,
+    samples: LruCache<u64, Sample>,
+    unannounced: LruCache<u64, ()>,
+    volatile: LruCache<u64, Volatile>,
 }
 
 /// The trap statistics of one job on one node.
@@ -140,7 +162,13 @@ impl Detector {
         let mut counters = LruCache::unbounded();
         // Bounded without allocating for the bound up front.
         counters.resize(MAX_COUNTERS);
-        let state = Mutex::new(State { counters, contents: vec![0; CONTENT_SLOTS] });
+        let state = Mutex::new(State {
+            counters,
+            contents: vec![0; CONTENT_SLOTS],
+            samples: LruCache::sparse(MAX_SAMPLES),
+            unannounced: LruCache::sparse(MAX_SAMPLES),
+            volatile: LruCache::sparse(MAX_VOLATILE_HOSTS),
+        });
         Self { rules, state, has_waiting: AtomicBool::new(false) }
     }
 
@@ -170,11 +198,14 @@ impl Detector {
         let pattern = pattern::of(page.url);
         let key = pattern.contains('*').then(|| xxh3_64(pattern.as_bytes()));
         let suspicion = self.suspicion(page, key.map_or(0, |key| self.counter(key).pages));
-        let likeness = self.likeness(page, host, suspicion);
+        let (allowance, is_alike) = self.allowance(page, host, suspicion);
+        if allowance.is_none() && is_alike && page.leads_on {
+            self.count_suspect(page, key.unwrap_or(host.rotate_left(1)));
+        }
 
         let mark = |url: &str| xxh3_64_with_seed(url.as_bytes(), 2);
-        let is_inherited = likeness.is_some() && self.has_seen(host, mark(page.referrer));
-        if likeness.is_some() {
+        let is_inherited = allowance.is_some() && self.has_seen(host, mark(page.referrer));
+        if allowance.is_some() {
             self.seen(host, mark(page.url.as_str()));
         }
 
@@ -182,37 +213,33 @@ impl Detector {
         if let Some(key) = key {
             let counter = counters.get_or_insert_mut(key, Counter::default);
             counter.pages = counter.pages.saturating_add(1);
-            counter.stale_run = if likeness.is_some() { counter.stale_run.saturating_add(1) } else { 0 };
+            counter.stale_run = if allowance.is_some() { counter.stale_run.saturating_add(1) } else { 0 };
 
             let with_names = pattern::with_names(page.url, &pattern);
-            if likeness.is_none() && !page.is_secondary {
+            if allowance.is_none() && !page.is_secondary {
                 counters.pop(&with_names);
             } else if extend_run(counters, with_names) >= WAITING_RUN {
                 self.has_waiting.store(true, Relaxed);
             }
         }
-        let Some(likeness) = likeness else {
+        let Some(allowance) = allowance else {
             counters.pop(&host);
             return None;
         };
         let run = extend_run(counters, host);
-        let kind = match likeness {
-            Likeness::Selection => TrapKind::Facets,
-            Likeness::EmptyDate => TrapKind::Calendar,
-            Likeness::Duplicate | Likeness::Template => suspicion.unwrap_or(TrapKind::SameContent),
-        };
-        (repeats(suspicion) || run >= GROWTH_RUN).then_some(Stale { run, likeness, kind, is_inherited })
+        let kind = allowance.kind.or(suspicion).unwrap_or(TrapKind::SameContent);
+        (repeats(suspicion) || run >= GROWTH_RUN).then_some(Stale { run, allowance, kind, is_inherited })
     }
 
     /// For each new link of a stale page, the reason to skip it, if there is one.
     pub fn check(&self, page: &Page<'_>, stale: &Stale, links: &[Url]) -> Vec<Option<SuspectedTrap>> {
         let host = host_key(page.url);
-        let allowance = self.allowance(stale.likeness);
+        let allowance = stale.allowance;
         let stem = links
             .iter()
             .find_map(|link| pattern::repeated_growth(page.referrer, page.url.as_str(), link.as_str()))
             // `/2020/01/01/` grows like a trap.
-            .filter(|_| matches!(stale.likeness, Likeness::Duplicate | Likeness::Template));
+            .filter(|_| allowance.kind.is_none());
         let mut sampled = HashSet::new();
         let mut reason = |link: &Url| {
             if host_key(link) != host {
@@ -223,7 +250,7 @@ impl Detector {
             }
             // The next page of a selection, or a single filter, may still show something else.
             if !stale.is_inherited
-                || stale.likeness == Likeness::Selection && !filters::recombines(page.url, link)
+                || allowance.kind == Some(TrapKind::Facets) && !filters::recombines(page.url, link)
             {
                 return None;
             }
@@ -238,76 +265,102 @@ impl Detector {
         links.iter().map(&mut reason).collect()
     }
 
-    fn allowance(&self, likeness: Likeness) -> Allowance {
-        let same_content = self.rules.max_same_content;
-        match likeness {
-            Likeness::Duplicate => Allowance { sampled: same_content, pattern: same_content, host: 2_000 },
-            Likeness::Template => Allowance { sampled: 500, pattern: 500, host: 2_000 },
-            Likeness::Selection => Allowance { sampled: 100, pattern: 500, host: 10_000 },
-            Likeness::EmptyDate => Allowance { sampled: 750, pattern: 1_500, host: 10_000 },
-        }
-    }
-
-    /// Records what a page of `host` shows. `None` if it yields new text or items.
-    fn likeness(&self, page: &Page<'_>, host: u64, suspicion: Option<TrapKind>) -> Option<Likeness> {
+    /// Records what a page of `host` shows. `None` if it has new content or items. The flag says whether it looks like others.
+    fn allowance(
+        &self,
+        page: &Page<'_>,
+        host: u64,
+        suspicion: Option<TrapKind>,
+    ) -> (Option<Allowance>, bool) {
         let known_data = page.data.map(|data| self.seen(host, data));
-        let is_duplicate = match known_data {
-            // An API reply differs in its cursor even when it is empty.
-            Some(known) if !page.is_html => known,
-            // Most pages have a new title, which saves the pass over their text.
-            _ => {
-                self.seen(host, xxh3_64_with_seed(page.title.as_bytes(), 1))
-                    && self.seen(host, signature::content(page.content))
-            }
-        };
+        let same_content = self.rules.max_same_content;
+        let is_view = page.is_secondary && page.url.query().is_some();
+let duplicate = Allowance { sampled: if is_view { SECONDARY_SELECTION.sampled } else { same_content }, pattern: same_content, ..ECHO };
         // New items count as new content, except where they may just repeat the date or path in the URL.
-        if known_data == Some(false) && !self.is_suspicious(page.url) {
-            return None;
-        }
+        let has_new_items = known_data == Some(false) && !self.is_suspicious(page.url);
         if !page.is_html {
-            return is_duplicate.then_some(Likeness::Duplicate);
+            // An API reply differs in its cursor even when it is empty.
+            let is_known = known_data.unwrap_or_else(|| self.seen(host, xxh3_64(page.content.as_bytes())));
+            return (is_known.then_some(duplicate), false);
         }
-        if let Some(year) = shape::calendar_year(page.url) {
-            let is_empty = self.seen(host, signature::undated(page.content, year));
-            // An archive may have nothing for years, so even its identical pages are no mere duplicates.
-            match (is_duplicate, self.is_suspicious(page.url)) {
-                (false, false) if is_empty => return Some(Likeness::EmptyDate),
-                (false, true) if is_empty => return Some(Likeness::Template),
-                (true, false) => return Some(Likeness::Template),
-                _ => {}
-            }
+
+        // Most pages have a new title and a plain URL, which saves the pass over their content.
+        let has_known_title = self.seen(host, xxh3_64_with_seed(page.title.as_bytes(), 1));
+        let is_date = shape::calendar_year(page.url).is_some();
+        let is_alike = has_known_title || is_date || suspicion.is_some();
+        if has_new_items || !is_alike && page.url.query().is_none() {
+            return (None, false);
         }
-        if is_duplicate {
-            return Some(Likeness::Duplicate);
-        }
-        let is_selection = self.is_selection(page, host);
+
+        let volatile = self.state().volatile.get(&host).cloned().unwrap_or_default();
+        let reader = Reader::new(page.url, volatile);
+        let is_duplicate = has_known_title && self.seen(host, reader.whole(page.content));
         // A tracking pixel must not keep a growing path alive.
-        let is_template = suspicion.is_some()
-            && self.seen(host, signature::template(page.content, page.url.as_str(), !repeats(suspicion)));
-        if is_selection && matches!(suspicion, None | Some(TrapKind::Facets)) {
-            return Some(Likeness::Selection);
-        }
-        (is_selection || is_template).then_some(Likeness::Template)
+        let is_echo = (is_date || suspicion.is_some())
+            && self.seen(host, reader.without_echo(page.content, !repeats(suspicion)));
+        let is_archive = is_date && !self.is_suspicious(page.url);
+        let allowance = if is_duplicate {
+            Some(if is_archive { ECHO } else { duplicate })
+        } else if is_echo && is_archive {
+            Some(ARCHIVE)
+        } else if self.is_selection(page, &reader, host) {
+            Some(match suspicion {
+                None | Some(TrapKind::Facets) if page.is_secondary => SECONDARY_SELECTION,
+                None | Some(TrapKind::Facets) => SELECTION,
+                Some(_) => ECHO,
+            })
+        } else {
+            is_echo.then_some(ECHO)
+        };
+        (allowance, is_alike)
     }
 
-    /// Records the phrases of what may be a listing, and returns whether it combines filters and has no new phrase.
-    fn is_selection(&self, page: &Page<'_>, host: u64) -> bool {
+    /// Whether the page that was just observed should be fetched again for [`Self::compare`]. It says so once.
+    pub fn wants_second_fetch(&self, url: &Url) -> bool {
+        self.state().unannounced.pop(&xxh3_64(url.as_str().as_bytes())).is_some()
+    }
+
+    /// Learns from the second fetch of a page what is volatile on its host.
+    pub fn compare(&self, url: &Url, html: &str) {
+        let second = Sample::of(html);
+        let mut state = self.state();
+        if let Some(first) = state.samples.pop(&xxh3_64(url.as_str().as_bytes())) {
+            let host = xxh3_64(host_key(url).as_bytes());
+            state.volatile.get_or_insert_mut(host, Volatile::default).learn(&first, &second);
+        }
+    }
+
+    /// Counts a page that leads on, and may be new only in what is volatile.
+    fn count_suspect(&self, page: &Page<'_>, key: u64) {
+        let mut state = self.state();
+        let counter = state.counters.get_or_insert_mut(key, Counter::default);
+        counter.suspects = counter.suspects.saturating_add(1);
+        // A clock may not tick between two fetches, so a growing pattern is sampled again.
+        if counter.suspects >= FIRST_SAMPLE && counter.suspects.is_power_of_two() {
+            let url = xxh3_64(page.url.as_str().as_bytes());
+            state.samples.put(url, Sample::of(page.content));
+            state.unannounced.put(url, ());
+        }
+    }
+
+    /// Records the phrases of what may be a listing, and returns whether it combines filters or is secondary, and has no new phrase.
+    fn is_selection(&self, page: &Page<'_>, reader: &Reader<'_>, host: u64) -> bool {
         if page.url.query().is_none() {
             return false;
         }
         let filters = filters::named(page.url);
         let chosen = filters.iter().map(|(_, value)| value.to_lowercase()).collect();
-        for phrase in signature::phrases(page.title, &chosen) {
+        for phrase in reader.phrases(page.title, &chosen) {
             if !self.seen(host, phrase.rotate_left(1)) {
                 return false;
             }
         }
-        let phrases = signature::phrases(page.content, &chosen);
+        let phrases = reader.phrases(page.content, &chosen);
         let mut is_known = phrases.len() < signature::MAX_PHRASES;
         for phrase in phrases {
             is_known &= self.seen(host, phrase);
         }
-        is_known && filters.len() >= 2
+        is_known && (filters.len() >= 2 || page.is_secondary)
     }
 
     /// Why different numbers alone do not make this page new.

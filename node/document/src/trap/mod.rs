@@ -1,6 +1,7 @@
 //! Defence against endless URL spaces. [`suspect`] looks at the shape of one URL, which can only lower its priority. The
 //! detector skips links on the evidence of fetched pages. Depth and page budgets end a crawl where no trap is recognised.
 
+mod content;
 mod detector;
 mod filters;
 mod pattern;

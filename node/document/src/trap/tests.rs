@@ -32,6 +32,7 @@ fn crawl(site: Site, hosts: usize, max_pages: usize) -> (usize, usize) {
             is_html: true,
             data: None,
             is_secondary: false,
+            leads_on: !links.is_empty(),
             reproduces: super::reproduces(&referrer, url.as_str())
                 .is_some_and(|it| links.iter().any(|link| link.as_str() == it)),
         };

@@ -11,7 +11,10 @@ use dolomedes_rpc::{
 use tonic::{Request, Response, service::Routes};
 
 use super::{Answer, Api, Role, there};
-use crate::health::Monitor;
+use crate::{
+    health::Monitor,
+    jobs::{PREFIX, shortfalls},
+};
 
 pub(super) struct MonitorService {
     pub(super) api: Api,
@@ -60,6 +63,18 @@ impl JobViews for JobViewService {
                 silences.insert(node, down.map_or(0, |known| known.silent_ms));
             }
         }
-        describe::serve(routes.clone(), request, silences).await.map(Response::new)
+        let queue = format!("{PREFIX}{}", request.name);
+        let limit = Duration::from_millis(request.timeout_ms.into());
+        let mut view = describe::serve(routes.clone(), request, silences).await?;
+
+        if view.completeness.as_ref().is_some_and(|list| list.complete.is_some()) {
+            match tokio::time::timeout(limit, shortfalls::omissions(&monitor.node, &queue)).await {
+                Ok(Ok(found)) => {
+                    (view.not_followed, view.not_offered) = (found.not_followed, found.not_offered)
+                }
+                _ => view.warnings.push("cannot check what was not followed: no leader answers".to_owned()),
+            }
+        }
+        Ok(Response::new(view))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dolomedes_crawl::status::faults::Fault;
 use dolomedes_netproto::wire::v1;
 
 /// Records wait for a sink.
@@ -28,6 +29,9 @@ pub const UNREACHABLE: &str = "unreachable";
 pub const ELECTIONS: &str = "elections";
 /// A node takes no work, because its disk is nearly full.
 pub const DISK: &str = "disk";
+/// A node fails on hosts that work for another.
+pub const FETCH: &str = "fetch";
+
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
 
@@ -50,7 +54,7 @@ pub(crate) fn merge(
         let Some(old) = problems
             .iter_mut()
             .find(same)
-            .filter(|_| ![MEMBER, POLICY, UNREACHABLE, DISK].contains(&new.kind.as_str()))
+            .filter(|_| ![MEMBER, POLICY, UNREACHABLE, DISK, FETCH].contains(&new.kind.as_str()))
         else {
             problems.push(new);
             continue;
@@ -75,6 +79,19 @@ pub(crate) fn merge(
     }
     problems.truncate(MAX_PROBLEMS);
     v1::ProblemReport { problems, snapshots }
+}
+
+/// One problem for each node whose faults are more than chance.
+pub(crate) fn of_faults(mut faults: Vec<Fault>) -> Vec<v1::Problem> {
+    faults.sort_by_key(|fault| (fault.node, fault.may_be_chance));
+    let mut problems = Vec::new();
+    for same in faults.chunk_by(|one, other| one.node == other.node) {
+        let first = &same[0];
+        if !first.may_be_chance || same.iter().any(|fault| fault.host != first.host) {
+            problems.push(found_by(first.node, FETCH, "", first.text.clone()));
+        }
+    }
+    problems
 }
 
 /// Takes how far each node's clock is ahead of some clock, in milliseconds.
@@ -113,6 +130,7 @@ pub fn describe(problem: &v1::Problem) -> String {
         UNREACHABLE => "an address cannot be reached".to_owned(),
         ELECTIONS => "elections repeat".to_owned(),
         DISK => "a disk is nearly full".to_owned(),
+        FETCH => "a node fails where others succeed".to_owned(),
         SCHEDULE => "behind schedule".to_owned(),
         other => other.to_owned(),
     };

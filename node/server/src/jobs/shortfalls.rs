@@ -1,13 +1,13 @@
 //! Reads whether a job's result is complete, from the leaders of its queue and its shards.
 
-use dolomedes_crawl::status::completeness::{self, Progress};
+use dolomedes_crawl::status::completeness::{self, Omissions, Progress};
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
     cluster::ClusterNode,
     command::{
         QueueState,
         shards::{Query, shard_name},
-        shortfalls::SINCE,
+        shortfalls::{Account, OMISSIONS_SINCE, SINCE},
     },
     group::SubmitError,
     machine::read::QueueInfo,
@@ -19,17 +19,7 @@ pub async fn of_job(node: &ClusterNode, info: &QueueInfo) -> Result<v1::Shortfal
     if node.cluster_version() < SINCE {
         return Ok(v1::ShortfallList::default());
     }
-    let ask = |group, name: String| node.shard_report(group, Query { with_account: true, ..Query::of(name) });
-    let own = ask(node.group_of(&info.name), info.name.clone()).await?;
-    let mut account = own.account.unwrap_or_default();
-    if own.head.is_some() {
-        let shards = own.groups.iter().map(|group| ask(*group, shard_name(&info.name, *group)));
-        for shard in try_join_all(shards).await? {
-            for total in shard.account.unwrap_or_default().totals {
-                account.add(total.count, total.example);
-            }
-        }
-    }
+    let account = account(node, &info.name).await?;
     let progress = match info.state {
         QueueState::Running | QueueState::Paused => Progress::Going,
         QueueState::Finished if node.outlook(&info.name).await?.is_some_and(|it| it.reached_nothing) => {
@@ -39,4 +29,27 @@ pub async fn of_job(node: &ClusterNode, info: &QueueInfo) -> Result<v1::Shortfal
         QueueState::Cancelled => Progress::Stopped,
     };
     Ok(completeness::of(account, progress))
+}
+
+/// What the job with this queue leaves out without being incomplete.
+pub async fn omissions(node: &ClusterNode, queue: &str) -> Result<Omissions, SubmitError> {
+    if node.cluster_version() < OMISSIONS_SINCE {
+        return Ok(Omissions::default());
+    }
+    Ok(Omissions::of(&account(node, queue).await?))
+}
+
+async fn account(node: &ClusterNode, queue: &str) -> Result<Account, SubmitError> {
+    let ask = |group, name: String| node.shard_report(group, Query { with_account: true, ..Query::of(name) });
+    let own = ask(node.group_of(queue), queue.to_owned()).await?;
+    let mut account = own.account.unwrap_or_default();
+    if own.head.is_some() {
+        let shards = own.groups.iter().map(|group| ask(*group, shard_name(queue, *group)));
+        for shard in try_join_all(shards).await? {
+            for total in shard.account.unwrap_or_default().totals {
+                account.add(total.count, total.example);
+            }
+        }
+    }
+    Ok(account)
 }

@@ -8,7 +8,7 @@ use dolomedes_sink::sink::SinkStatus;
 
 use super::{Supervisor, table::Entry};
 use crate::{
-    health::problems::{DISK, NO_SEED, SINK, found_by},
+    health::problems::{DISK, NO_SEED, SINK, found_by, of_faults},
     jobs::Part,
 };
 
@@ -96,6 +96,11 @@ impl Supervisor {
         let mut problems = Vec::from_iter(self.policy.problem(&self.node));
         problems
             .extend(self.disk_shortage().clone().map(|cause| found_by(self.node.number(), DISK, "", cause)));
+        let members = self.node.members();
+        let mut faults = Vec::from_iter(self.table().values().flat_map(|entry| entry.watch.faults()));
+        faults.retain(|fault| members.contains_key(&fault.node));
+        problems.extend(of_faults(faults));
+
         for entry in self.table().values() {
             let problem = |kind, cause| found_by(self.node.number(), kind, entry.name.job(), cause);
             let blocked = entry.blocked_sinks();

@@ -64,9 +64,11 @@ impl SkipReason {
                 "the link or its page is marked nofollow",
                 "add it as a seed, or start over with --ignore-robots if the site is yours",
             ],
-            Self::Trap => {
-                ["trap", "it looks like part of a trap", "add it as a seed, or start over with --traps off"]
-            }
+            Self::Trap => [
+                "trap",
+                "it looks like part of a trap",
+                "add it as a seed, or run the crawl again with --traps off",
+            ],
             Self::AssetsHost => [
                 "assets_host",
                 "it is an asset on another host",

@@ -209,7 +209,11 @@ pub(super) fn text(shown: &JobView) -> String {
         text.extend(status.iter().map(sinks::text));
     }
     if let Some(list) = &shown.completeness {
-        text += &completeness::text(list, Some(&job.name));
+        let omissions = completeness::Omissions {
+            not_followed: shown.not_followed.clone(),
+            not_offered: shown.not_offered.clone(),
+        };
+        text += &completeness::text(list, &omissions, Some(&job.name));
     }
     text
 }
@@ -241,6 +245,8 @@ pub(super) fn json(shown: &JobView) -> Value {
         "problems": shown.problems,
         "complete": shown.completeness.as_ref().and_then(|list| list.complete),
         "shortfalls": shown.completeness.as_ref().map(|list| &list.shortfalls),
+        "not_followed": shown.not_followed,
+        "not_offered": shown.not_offered,
         "group": group,
         "seeds": seeds,
         "options": serde_json::from_str(options).unwrap_or(Value::Null),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, response::IntoResponse};
-use dolomedes_crawl::rounds_checkpoint;
+use dolomedes_crawl::{rounds_checkpoint, status::completeness::Omissions};
 use dolomedes_netproto::wire::v1::{
     self, explain_client::ExplainClient, jobs_client::JobsClient, rounds_client::RoundsClient,
     times_client::TimesClient,
@@ -26,7 +26,7 @@ use super::{
     error::{Body, Error, Name, Query},
     flags,
     options::Options,
-    schemas::{Completeness, JOB_NAME},
+    schemas::{Completeness, JOB_NAME, LeftOut},
     scrape::compute,
     webhooks::WebhookState,
 };
@@ -67,6 +67,7 @@ pub(super) struct Described {
     pub job: v1::Job,
     /// Has no verdict while a shard is unavailable.
     pub completeness: v1::ShortfallList,
+    pub omissions: Omissions,
     pub times: Option<v1::JobTimes>,
     /// Why this node cannot run a job that has failed.
     pub failure: Option<String>,
@@ -83,6 +84,7 @@ impl Call {
         let is_waiting = job.state() == v1::JobState::Running && node.idle_state == "waiting";
         Ok(Described {
             completeness: view.completeness.unwrap_or_default(),
+            omissions: Omissions { not_followed: view.not_followed, not_offered: view.not_offered },
             times: view.times,
             failure: (job.state() == v1::JobState::Failed).then(|| node.status.unwrap_or_default().trouble),
             waiting: is_waiting.then_some(node.idle_reason),
@@ -124,16 +126,19 @@ pub(super) struct JobDetail {
     #[serde(flatten)]
     #[schemars(with = "Completeness")]
     completeness: v1::ShortfallList,
+    #[serde(flatten)]
+    #[schemars(with = "LeftOut")]
+    omissions: Omissions,
     waiting: Option<String>,
     error: Option<String>,
     webhook: Option<WebhookState>,
 }
 
 pub(super) async fn show(call: Call, Name(name): Name) -> Result<Json<JobDetail>, Error> {
-    let Described { job, completeness, times, failure, waiting } = call.describe(&name).await?;
+    let Described { job, completeness, omissions, times, failure, waiting } = call.describe(&name).await?;
     let job = JobWithTimes { job: job.into(), times: times.as_ref().into() };
     let webhook = call.webhook_state(&name).await?;
-    Ok(Json(JobDetail { job, completeness, waiting, error: failure, webhook }))
+    Ok(Json(JobDetail { job, completeness, omissions, waiting, error: failure, webhook }))
 }
 
 pub(super) async fn submit(

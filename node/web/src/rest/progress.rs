@@ -11,6 +11,7 @@ use axum::{
     extract::{WebSocketUpgrade, ws::rejection::WebSocketUpgradeRejection},
     response::{IntoResponse as _, Response},
 };
+use dolomedes_crawl::status::completeness::Omissions;
 use dolomedes_netproto::wire::v1::{self, JobState};
 use dolomedes_options::clock::rfc3339_ms;
 use http::{StatusCode, Uri};
@@ -25,7 +26,7 @@ use super::{
     error::{Error, Name, Query},
     flags::Dialect,
     jobs::Described,
-    schemas::Completeness,
+    schemas::{Completeness, LeftOut},
     scrape::compute,
     watch,
 };
@@ -77,6 +78,9 @@ pub(super) struct Progress {
     #[serde(flatten)]
     #[schemars(with = "Completeness")]
     completeness: v1::ShortfallList,
+    #[serde(flatten)]
+    #[schemars(with = "LeftOut")]
+    omissions: Omissions,
     pub data: Vec<Document>,
 }
 
@@ -202,7 +206,7 @@ impl Call {
         path: &str,
         cursor: &mut String,
     ) -> Result<Progress, Error> {
-        let Described { job, completeness, times, failure, waiting } = self.describe(id).await?;
+        let Described { job, completeness, omissions, times, failure, waiting } = self.describe(id).await?;
         let formats = self.formats(id).await?;
         let has_ended = matches!(job.state(), JobState::Finished | JobState::Cancelled);
         let (reply, data) = self.documents(&job, &formats, cursor).await?;
@@ -253,6 +257,7 @@ impl Call {
             error: (status == Stage::Failed).then(|| warning.clone()),
             warning,
             completeness,
+            omissions,
             data,
         })
     }

@@ -17,6 +17,13 @@ pub(super) struct Completeness {
     shortfalls: Vec<Shortfall>,
 }
 
+/// What a result leaves out without being incomplete.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct LeftOut {
+    not_followed: Vec<Shortfall>,
+    not_offered: Vec<Shortfall>,
+}
+
 #[derive(Serialize, JsonSchema)]
 struct Shortfall {
     kind: String,

@@ -244,6 +244,10 @@ impl Sender {
             body["budget_reached"] = (info.state == QueueState::BudgetReached).into();
             body["complete"] = list.complete.into();
             body["shortfalls"] = json!(list.shortfalls);
+            let omissions =
+                dolomedes_server::jobs::shortfalls::omissions(&self.server.node, &info.name).await?;
+            body["not_followed"] = json!(omissions.not_followed);
+            body["not_offered"] = json!(omissions.not_offered);
             body["counts"] = json!(dolomedes_server::api::describe_job(0, info, None).counts);
             let is_wanted = webhook.events.is_empty()
                 || webhook.wants(if event == "cancelled" { "failed" } else { event });

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{
-    Command, Refusal, filtered_put, item_keys, placement, reconcile, redrive, requeue, rounds, shards,
-    shortfalls,
+    Command, Refusal, filtered_put, item_keys, placement, reconcile, redrive, repeat, requeue, rounds,
+    shards, shortfalls,
 };
 
 /// Declares each extension once: its message, its number in the log, and the cluster version that introduced it.
@@ -67,6 +67,7 @@ extensions! {
     #[doc(hidden)] Reconcile(reconcile::Reconcile) = 10, since reconcile::SINCE;
     #[doc(hidden)] RequeueTail(requeue::RequeueTail) = 11, since requeue::SINCE;
     #[doc(hidden)] RedriveFrom(redrive::RedriveFrom) = 12, since redrive::SINCE;
+    #[doc(hidden)] Repeat(repeat::Repeat) = 13, since repeat::SINCE;
     /// Writes the checkpoint with this name.
     Example(String) = 0, since 3, only in test;
 }

@@ -21,6 +21,8 @@ pub mod reconcile;
 #[doc(hidden)]
 pub mod redrive;
 #[doc(hidden)]
+pub mod repeat;
+#[doc(hidden)]
 pub mod requeue;
 #[doc(hidden)]
 pub mod rounds;

@@ -97,7 +97,7 @@ pub struct Recurring {
     /// In a grant: what reconciliation has found.
     #[prost(enumeration = "Reach", tag = "17")]
     pub reach: i32,
-    /// In a grant: reconciliation has asked for this visit, because the page has items that the output lacks.
+    /// In a grant: this is a further visit in the round, because the result of the last is in doubt.
     #[prost(bool, tag = "18")]
     pub is_repeat: bool,
     /// See `modified_ms`. Only from cluster version [`super::reconcile::SINCE`].

@@ -16,6 +16,14 @@ pub const MAX_PER_VISIT: usize = 16;
 /// The encoded size of one shortfall.
 pub const MAX_BYTES: usize = 16 << 10;
 
+/// The cluster version from which the account also has omissions, which are no loss.
+pub const OMISSIONS_SINCE: u32 = 5;
+
+/// How the kind of an omission begins: the crawler has guessed that a link is not wanted, or the site does not offer the page.
+pub const NOT_FOLLOWED: &str = "not_followed:";
+/// See [`NOT_FOLLOWED`].
+pub const NOT_OFFERED: &str = "not_offered:";
+
 /// Something that is missing from the result.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, prost::Message)]
 pub struct Shortfall {
@@ -34,6 +42,13 @@ pub struct Shortfall {
     /// Whether the URL is a dead letter, so that a redrive tries it again.
     #[prost(bool, tag = "5")]
     pub retryable: bool,
+}
+
+impl Shortfall {
+    /// Whether it makes the result incomplete.
+    pub fn is_loss(&self) -> bool {
+        !self.kind.starts_with(NOT_FOLLOWED) && !self.kind.starts_with(NOT_OFFERED)
+    }
 }
 
 /// Records a shortfall that belongs to no visit, for the current round. Safe to repeat. → [`Reply::Done`](super::Reply::Done)

@@ -131,6 +131,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Extension::RedriveFrom(ref it) => {
                 self.redrive(it.queue, it.key.as_ref(), it.reason.as_deref(), it.limit, Some(it.first()))
             }
+            Extension::Repeat(ref repeat) => self.repeat(repeat),
             Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::SetPlacement(ref set) => self.set_placement(set),
             Extension::Shards(ref command) => self.run_for_shards(command),

@@ -31,6 +31,7 @@ mod records;
 mod recurring;
 mod redrive;
 mod registry;
+mod repeat;
 mod replay;
 mod requeue;
 mod rounds;
@@ -45,9 +46,8 @@ mod tick;
 
 use std::sync::Arc;
 
-use dolomedes_storage::Result;
-
 use apply::ApplyContext;
+use dolomedes_storage::Result;
 pub use overlay::{Overlay, Records};
 pub use seen::SeenFilter;
 use tables::Tables;

@@ -97,11 +97,7 @@ impl ApplyContext<'_, '_> {
         for edit in edits {
             let Some(mut row) = self.tracked(id, edit.page.into())? else { continue };
             row.reach = edit.reach;
-            if edit.repeat
-                && let Some(ended) = self.take_ended(id, row.id(), row.ended_at)?
-            {
-                self.requeue_due(id, ended)?;
-                row.is_repeat = true;
+            if edit.repeat && self.repeat_one(id, &mut row)? {
                 repeated += 1;
             }
             self.track(id, edit.page.into(), &row);

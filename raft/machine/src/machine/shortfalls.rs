@@ -60,7 +60,7 @@ impl ApplyContext<'_, '_> {
     }
 
     /// Writes or deletes one row, and keeps the count of its kind.
-    fn write_shortfall(
+    pub(super) fn write_shortfall(
         &mut self,
         id: QueueId,
         period: u64,

@@ -48,7 +48,7 @@ impl KeyBatch {
 impl Run {
     pub(super) fn defer(&mut self, host: HostId, url: &Url, claim: DeferredClaim, now: u64) {
         self.driver.scheduler.handle_feedback(host, claim.feedback);
-        self.update_breaker(host, url, claim.result, false, now);
+        self.update_breaker(host, claim.is_plain.then_some(url), claim.result, now);
         self.driver.scheduler.handle_response(host, claim.result, now);
         // A page's links wait with it.
         let scheduler = &self.driver.scheduler;

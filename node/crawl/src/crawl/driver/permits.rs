@@ -65,13 +65,8 @@ impl Run {
                 continue;
             };
             self.driver.scheduler.take_revisit(host, work.id);
-            let work = TaskRef {
-                id: work.id,
-                attempt: work.attempt,
-                url: None,
-                is_probe: false,
-                is_deferred: false,
-            };
+            let work =
+                TaskRef { id: work.id, attempt: work.attempt, url: None, probe: None, is_deferred: false };
             self.handle(Event::Visited { host, lease, work, visited: Box::new(Visited::given_back()) })?;
         }
         Ok(())

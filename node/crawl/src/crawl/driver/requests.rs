@@ -83,7 +83,7 @@ impl Run {
                     id: work.id,
                     attempt: work.attempt,
                     url: None,
-                    is_probe: false,
+                    probe: None,
                     is_deferred: false,
                 };
                 // The scheduler gives no other reasons. The fallback leaves the URL to `--retry-failed`.
@@ -97,8 +97,13 @@ impl Run {
                 });
             }
             Start::Fetch { host, lease, work, paced } => {
-                let revisit = self.driver.scheduler.take_revisit(host, work.id);
-                let probe = self.driver.scheduler.probe_url(host, &work.url);
+                let now = self.driver.clock.now_ms();
+                let mut revisit = self.driver.scheduler.take_revisit(host, work.id);
+                let url = revisit.written.clone().unwrap_or_else(|| work.url.clone());
+                let probe = self.driver.scheduler.probe(host, &work.url, now);
+                if probe.is_none() {
+                    self.driver.scheduler.brief(host, &url, &mut revisit.briefing, now);
+                }
                 let may_defer = !paced && self.driver.scheduler.frees_slots_early();
                 tokio::spawn(async move {
                     let sent = paced.then(|| Sent::new(host, &events));
@@ -116,7 +121,7 @@ impl Run {
                     let (defer, mut deferred) = oneshot::channel();
                     // Boxed, because spawning and ending a task copy its whole future several times.
                     let mut visit: BoxFuture<'_, Visited> = match &probe {
-                        Some(url) => Box::pin(preflight.probe_page(url, &notify)),
+                        Some((probe, url)) => Box::pin(preflight.probe_page(*probe, url, &notify)),
                         None => Box::pin(stages.visit(&work, revisit, &notify, may_defer.then_some(defer))),
                     };
                     let mut is_deferred = false;
@@ -140,9 +145,9 @@ impl Run {
                     let left = TaskRef {
                         id: work.id,
                         attempt: work.attempt,
-                        is_probe: probe.is_some(),
+                        probe: probe.as_ref().map(|(probe, _)| *probe),
                         is_deferred,
-                        url: probe.or(Some(work.url)),
+                        url: Some(probe.map_or(url, |(_, url)| url)),
                     };
                     if let Some(sent) = sent {
                         sent.end().await;

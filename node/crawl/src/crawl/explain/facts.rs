@@ -14,6 +14,7 @@ use crate::{
     config::JobSpec,
     links::rules::{scope_of, skip_reason, www_twin},
     model::task::{RESPELLED, Task, TaskKind},
+    robots::VerdictKind,
     schedule::host_state::HostState,
 };
 
@@ -97,7 +98,8 @@ impl Facts {
             job_state: state.queue(queue)?.context("the job no longer exists")?.state,
             host,
             blocked: session.breaker.is_tripped().then(|| session.breaker.reason()),
-            knows_robots: spec.ignore_robots || robots.is_some(),
+            knows_robots: spec.ignore_robots
+                || robots.as_ref().is_some_and(|it| it.kind() != VerdictKind::Unreachable),
             disallowed_by: robots
                 .filter(|_| !spec.ignore_robots)
                 .and_then(|robots| robots.disallowing_line(&url)),

@@ -8,7 +8,12 @@ use http::StatusCode;
 use super::{Finding, Stages, Stop};
 use crate::{
     middleware::Reply,
-    model::{challenge, error_code::ErrorCode, shortfall::Kind},
+    model::{
+        answer::Answer,
+        challenge,
+        error_code::{ErrorCode, NotRequested},
+        shortfall::Kind,
+    },
     stages::{
         Again, Draft, End, Links,
         s1_plan::Plan,
@@ -34,6 +39,7 @@ impl Stages {
             let credentials = reply.cookies_changed.then_some(&self.requester.credentials);
             self.advice.on_response(plan, response, credentials);
         }
+        let is_sent_to_login = self.review_denial(plan, &reply, draft)?;
         if reply.login_failure.is_some() {
             return Err(Stop::ended(End::GivenUp(UrlOutcome::Failed, ErrorCode::Login), None));
         }
@@ -44,6 +50,25 @@ impl Stages {
             _ => Stop::ended(End::GivenUp(UrlOutcome::Refused, ErrorCode::Fetch(failure.kind)), None),
         })?;
         self.retries.on_reached();
+
+        let briefing = &plan.revisit.briefing;
+        let answer = Answer::of(plan.requested(), &response)
+            .filter(|_| !is_sent_to_login && !matches!(verdict, Verdict::Repeat(_) | Verdict::Fail(_)));
+        if answer.is_some_and(|answer| Some(answer.hash) == briefing.notice) {
+            let code = ErrorCode::NotRequested(NotRequested::HostBlocked);
+            draft.evidence.answer = answer;
+            draft.diagnostics.lose(
+                Kind::Page(code),
+                "the response is a notice that the host serves in place of its pages",
+            );
+            if plan.request().method.is_some() {
+                return Err(Stop::ended(End::GivenUp(UrlOutcome::Failed, code), Some(response)));
+            }
+            return Err(self.repeat(plan, code, Ok(response)));
+        }
+        if briefing.is_trial {
+            draft.evidence.bounces = self.bounces(plan, &response);
+        }
 
         if self.links.reach.tries_sitemap
             && !matches!(verdict, Verdict::Follow(_))
@@ -71,7 +96,10 @@ impl Stages {
 
         self.report_refusal(plan, &response, &verdict, draft);
         let (end, links) = match verdict {
-            Verdict::Page => return Ok(response),
+            Verdict::Page => {
+                draft.evidence.answer = answer;
+                return Ok(response);
+            }
             Verdict::Repeat(code) => return Err(self.repeat(plan, code, Ok(response))),
             Verdict::Follow(target) => {
                 let has_cookies = self.requester.has_cookies(&target);
@@ -83,6 +111,7 @@ impl Stages {
             }
             Verdict::Fail(code) => (End::Answered(UrlOutcome::Failed, Some(code)), Links::default()),
         };
+        draft.evidence.answer = answer;
         Err(Stop::Ended(Box::new(Finding { links, ..Finding::new(end, Some(response)) })))
     }
 

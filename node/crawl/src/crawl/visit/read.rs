@@ -10,7 +10,13 @@ use http::StatusCode;
 use super::{Finding, Stages, Stop};
 use crate::{
     links::rules::Source,
-    model::{bottleneck::Bottleneck, error_code::ErrorCode, shortfall::Kind},
+    model::{
+        bottleneck::Bottleneck,
+        error_code::ErrorCode,
+        evidence::{SHELL, Symptom},
+        omission::Omission,
+        shortfall::Kind,
+    },
     stages::{
         Again, Draft, End, Links,
         s1_plan::Plan,
@@ -143,6 +149,7 @@ impl Stages {
             return Err(again.into());
         }
 
+        draft.evidence.symptom = Some(Symptom::Handler);
         self.reporter.warn("callbacks", format!("{}: {}", plan.work.task.url, failure.cause));
         draft.diagnostics.lose(Kind::Page(code), failure.cause);
         if let Some(traceback) = failure.traceback {
@@ -195,9 +202,13 @@ impl Stages {
         };
         (page.outcome, page.links) = s5_extract::read_links(source, response, results, draft, &self.reporter);
 
+        let had_trap = results.unchanged && plan.memory.body.as_ref().is_some_and(|body| body.has_trap);
+        if had_trap || draft.page.links.trap > 0 {
+            draft.diagnostics.omit(Omission::Trap);
+        }
         if let Some(rules) = tracked {
             page.is_listing = listed.is_some() || self.comparer.ends.expected(plan, rules).is_some();
-            let mut found = Found::new(plan, rules, output, listed, &page.links, draft);
+            let mut found = Found::new(plan, rules, output, listed, &page.links, draft, self.consumer);
             found.is_partial |= rendered.is_some_and(|it| it.is_partial);
             page.reading.found = Some(Box::new(found));
         }
@@ -256,13 +267,24 @@ impl Stages {
         {
             body.items = Some(std::mem::take(&mut output.digests));
         }
+        let has_results = output.found.extraction.counts.iter().any(|(_, counts)| counts.items > 0)
+            || !links.messages.is_empty();
         s5_extract::keep(output, plan, draft, &self.reporter);
         links.messages.extend(self.downloads.request_files(source, page.held, draft));
 
         match &rendered {
             Some(rendered) => rendered.describe(&mut draft.page),
-            None if self.renderer.is_none() => rendered::report_shell(&draft.page, &response, &self.reporter),
+            None if self.renderer.is_none() => {
+                rendered::report_shell(plan, &response, has_results, draft, &self.reporter)
+            }
             None => {}
+        }
+        if let Some(body) = &mut reading.body {
+            body.has_trap = draft.diagnostics.omissions().any(|omission| omission == Omission::Trap);
+            if draft.evidence.content == Some(SHELL) {
+                // A 304 would not show that it is still empty.
+                (body.etag, body.last_modified) = (None, None);
+            }
         }
         self.reporter.warn_of_dead_end(plan.work, &draft.page);
         if page.has_content && !plan.is_links_only() {

@@ -1,14 +1,9 @@
-//! Per-host feedback from requests to the scheduler: cookies, extra delay and rejections.
+//! Per-host feedback from requests to the scheduler: cookies, extra delay and times.
 
 use bytes::Bytes;
-use url::Url;
 
 use super::{HostId, HostScheduler};
-use crate::{
-    model::{exchange_times::ExchangeTimes, validators::HostTrust},
-    politeness::{FetchResult, RejectionRules, Transition},
-    schedule::{host::Robots, host_state::BlockedHost},
-};
+use crate::model::{exchange_times::ExchangeTimes, validators::HostTrust};
 
 /// The state that a request passes on to the host's next request.
 #[derive(Clone, Default)]
@@ -20,11 +15,6 @@ pub(crate) struct Feedback {
 }
 
 impl HostScheduler {
-    /// Enables the breaker for 403 and 429. The driver must then call [`Self::probe_url`] and [`Self::handle_status`].
-    pub(crate) fn set_rejection_rules(&mut self, rules: RejectionRules) {
-        self.rejection_rules = rules;
-    }
-
     /// To be called before the request's result is handled.
     pub(crate) fn handle_feedback(&mut self, id: HostId, feedback: Feedback) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
@@ -64,43 +54,5 @@ impl HostScheduler {
     /// Gives back the host's URLs, so that they are claimed anew in the frontier's order. Call it before the result is handled.
     pub(crate) fn yield_host(&mut self, id: HostId) {
         self.hosts.get_mut(&id).into_iter().for_each(|host| host.leaving = true);
-    }
-
-    /// The URL to request instead of `next` if the breaker needs a probe: the last page served, or else the front page.
-    pub(crate) fn probe_url(&self, id: HostId, next: &Url) -> Option<Url> {
-        let host = self.hosts.get(&id).filter(|host| host.needs_probe())?;
-        let allowed = |url: &Url| match &host.robots {
-            Robots::Known(verdict) => verdict.allows(url),
-            Robots::Unknown | Robots::Fetching(_) => !self.limits.robots,
-        };
-        let candidates = [Url::parse(host.session.breaker.served()), next.join("/")];
-        Some(candidates.into_iter().flatten().find(allowed).unwrap_or_else(|| next.clone()))
-    }
-
-    /// Passes a result to the breaker. Call it before [`Self::handle_result`].
-    pub(crate) fn handle_status(
-        &mut self,
-        id: HostId,
-        url: &str,
-        result: FetchResult,
-        is_probe: bool,
-        now: u64,
-    ) -> Option<(Transition, BlockedHost)> {
-        let (host, rules) = (self.hosts.get_mut(&id)?, &self.rejection_rules);
-        if self.stopping && result == FetchResult::Abandoned {
-            return None;
-        }
-        let transition = host.session.breaker.on_result(rules, url, result, is_probe, now)?;
-        host.state_changed = true;
-        if transition == Transition::Opened {
-            host.pace.hold(now, rules.cooldown_ms);
-            host.leaving = true;
-        }
-        let blocked = BlockedHost {
-            host: String::from_utf8_lossy(&host.lease.key).into_owned(),
-            until_ms: now.saturating_add(rules.cooldown_ms),
-            reason: host.session.breaker.reason(),
-        };
-        Some((transition, blocked))
     }
 }

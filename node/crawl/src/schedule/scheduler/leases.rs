@@ -19,6 +19,7 @@ use crate::{
     robots::{RobotsVerdict, VerdictKind},
     schedule::{
         demand::Demand,
+        doubts::Conclusion,
         host::{Host, Robots},
         host_state::HostState,
         share::Share,
@@ -51,7 +52,7 @@ impl HostScheduler {
         host.more_asked = false;
         for message in grant.messages {
             if let Some(revisit) = Revisit::from_payload(&message.payload) {
-                host.on_refresh(revisit.granted.refreshes);
+                host.on_revisit(&revisit.granted);
                 host.revisits.insert(message.id, revisit);
             }
             let task = Task::decode_with_details(&message.payload).ok();
@@ -110,6 +111,7 @@ impl HostScheduler {
         }
         if note.run != self.run {
             note.session.breaker.retry();
+            note.session.doubts.session = Default::default();
             if pace.failed_probes() >= self.limits.give_up_probes {
                 pace.reset_breaker();
             }
@@ -123,6 +125,14 @@ impl HostScheduler {
             }
         }
         pace.hold(now, grant.hold_ms);
+        let wrong = std::mem::take(&mut note.session.doubts.notices.wrong);
+        if !wrong.is_empty() {
+            self.conclusions.push((grant.lease.key.clone(), Conclusion::Repeat(wrong)));
+        }
+        if self.rejection_rules.threshold == 0 {
+            note.session.doubts.notices = Default::default();
+        }
+
         let is_dead = self.dead.contains(&grant.lease.key);
         // Without robots.txt this is unknown, so false. A file whose rules are ignored never counts as unreachable.
         let answered = !is_dead
@@ -136,7 +146,8 @@ impl HostScheduler {
             None => Robots::Unknown,
         };
         let passes_on = self.passes_on(&grant.lease.key, &note.rejected_workers);
-        let host = Host {
+        let mut host = Host {
+            on_trial: Vec::new(),
             lease: grant.lease.clone(),
             lease_until: until,
             pace,
@@ -162,6 +173,7 @@ impl HostScheduler {
             run: self.run,
             due: None,
         };
+        host.leaving |= self.declines(&mut host, now);
         if host.leaving {
             self.passed_on = true;
         } else {

@@ -32,6 +32,7 @@ impl HostScheduler {
         let signal = host.signal(result, self.limits.worker, now);
         host.pace.on_result(now, result);
         host.state_changed |= penalty(&host.pace) != before;
+        self.review_reach(id, result, now);
         self.reclassify(id, now);
         self.update_group(id, GroupEvent::Ended, now);
         self.take_signal(id, signal, now);

@@ -54,6 +54,12 @@ impl Plan<'_> {
         self.revisit.request.as_ref().unwrap_or(&PLAIN)
     }
 
+    /// Whether a probe can make the same request.
+    pub(crate) fn is_plain(&self) -> bool {
+        let request = self.request();
+        request.method.is_none() && request.headers.is_empty()
+    }
+
     /// The URL as it is requested.
     pub(crate) fn requested(&self) -> &Url {
         self.revisit.written.as_ref().unwrap_or(&self.work.url)
@@ -86,7 +92,7 @@ impl Plan<'_> {
         self.revisit.granted.reach()
     }
 
-    /// Whether the page is visited a second time in its round, for items that the output lacks.
+    /// Whether the page is visited a second time in its round, because its result is in doubt.
     pub(crate) fn is_repeat(&self) -> bool {
         self.revisit.granted.is_repeat
     }
@@ -285,6 +291,7 @@ fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
         .follow_actions
         .patterns()
         .iter()
+        .chain(run.safe_links.patterns())
         .chain(&network.middleware.encodings)
         .chain(&network.middleware.pins)
     {

@@ -16,10 +16,10 @@ use dolomedes_options::{HttpChoice, clock::Clock, redact::is_credential};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use url::Url;
 
-use super::scripts::LocalStorage;
 use super::{
     basic_auth::Accounts,
     host_result, millis,
+    scripts::LocalStorage,
     sender::{Fetchers, Sender},
     shared_robots::SharedRobots,
 };
@@ -27,7 +27,7 @@ use crate::{
     config::NetworkConfig,
     credentials::Credentials,
     middleware::{Call, Chain, Reply, SITE_COOKIES, attempts::Attempts},
-    model::{cause::Cause, challenge, exchange_times::ExchangeTimes},
+    model::{answer::Answer, cause::Cause, challenge, exchange_times::ExchangeTimes},
     observe::Requests,
     politeness::{FetchResult, shared::SharedHosts},
     robots::{self, RobotsAnswer, RobotsPolicy, RobotsVerdict},
@@ -311,6 +311,7 @@ impl Requester {
             cause: None,
             challenge: None,
             times: None,
+            answer: None,
             free_retry_ms: None,
         }
     }
@@ -353,6 +354,7 @@ impl Requester {
             let exchange = self.send(Call { is_robots: true, ..Call::new(request) }, sent).await.result;
             // Only the first response is known to come from this host.
             if hop == 0 {
+                fetched.answer = exchange.as_ref().ok().and_then(|response| Answer::of(&url, response));
                 fetched.times = Some(ExchangeTimes::of(&exchange));
                 fetched.result = host_result(&exchange, std::time::SystemTime::now());
             }
@@ -412,6 +414,7 @@ pub struct RobotsFetched {
     pub challenge: Option<&'static str>,
     /// Those of the first request.
     pub(crate) times: Option<ExchangeTimes>,
+    pub(crate) answer: Option<Answer>,
     /// If the crawl's own load has made it fail: the wait until it is repeated. The verdict is then void.
     pub(crate) free_retry_ms: Option<u64>,
 }

@@ -80,7 +80,9 @@ impl Redirects {
         self.report_sign_in(&url, draft);
         let is_last_attempt = work.failures.saturating_add(1) >= self.max_attempts;
         let is_first_hop = work.failures == 0 && work.task.via.is_empty() && !work.task.is_seed();
+        // An action may set a cookie with a message, and must not be repeated.
         let may_be_gate = sets_cookies
+            && draft.evidence.bounces != Some(true)
             && matches!(status, 302 | 303 | 307)
             && request.method.is_none()
             && is_first_hop
@@ -129,7 +131,9 @@ impl Redirects {
     }
 
     fn report_sign_in(&self, target: &Url, draft: &mut Draft) {
-        if self.sign_ins.as_ref().is_some_and(|sign_ins| sign_ins.is_repeated(target)) {
+        if !draft.diagnostics.is_not_offered()
+            && self.sign_ins.as_ref().is_some_and(|sign_ins| sign_ins.is_repeated(target))
+        {
             let cause = format!("pages keep redirecting to {}", &target[..Position::AfterPath]);
             let text =
                 format!("{cause}; the login may have expired, so renew it and run again with --refresh");

@@ -10,7 +10,7 @@ use url::Url;
 
 use super::{Dom, Renderer, Rendition, Target, resources::Log};
 use crate::{
-    model::{error_code::ErrorCode, shortfall::Kind},
+    model::{error_code::ErrorCode, evidence::SHELL, shortfall::Kind},
     politeness::FetchResult,
     stages::{
         Draft,
@@ -23,6 +23,10 @@ use crate::{
 /// A page with more links is no empty shell, which spares most pages the check.
 const MAX_SHELL_LINKS: u32 = 8;
 const MAX_SHELL_BYTES: usize = 256 << 10;
+
+/// The text of a shell, which may have a menu, and that of an empty one, which may say that it is loading.
+const MAX_SHELL_TEXT: usize = 50;
+const MAX_EMPTY_TEXT: usize = 12;
 
 /// What a page's time in the browser adds to its record.
 #[derive(Default)]
@@ -173,18 +177,42 @@ impl PageRender<'_> {
     }
 }
 
-/// Counts a page that was not rendered but looks as if it had to be.
-pub(crate) fn report_shell(record: &PageRecord, response: &Fetched, reporter: &Reporter) {
+/// Reports a page that was not rendered but looks as if it had to be. `has_results`: it has items or new links.
+pub(crate) fn report_shell(
+    plan: &Plan<'_>,
+    response: &Fetched,
+    has_results: bool,
+    draft: &mut Draft,
+    reporter: &Reporter,
+) {
+    let record = &draft.page;
     let is_html = record.charset.is_some() && record.redirect_to.is_none();
     if !is_html || record.links.found > MAX_SHELL_LINKS || response.body.len() > MAX_SHELL_BYTES {
         return;
     }
     let html = String::from_utf8_lossy(&response.body);
-    if outline::scripts(&html).is_some() && outline::is_bare(&html) && reporter.stats().count_shell() {
+    if outline::scripts(&html).is_none() || !outline::is_bare(&html) {
+        return;
+    }
+
+    // A short page is a shell too if most of its host looks exactly the same.
+    draft.evidence.is_substitute = !has_results;
+    let text_len = outline::body_text_len(&html);
+    let is_dead_end = plan.work.task.is_seed() && record.links.found == 0;
+    if (text_len <= MAX_SHELL_TEXT || is_dead_end) && reporter.stats().count_shell() {
         let text = format!(
             "{} has scripts but almost no text; if it needs JavaScript, use --render auto",
             record.url
         );
         reporter.warn("rendering", text);
+    }
+
+    if text_len > MAX_EMPTY_TEXT || has_results || outline::has_media(&html) {
+        return;
+    }
+    if is_dead_end {
+        draft.diagnostics.summarize(Kind::Shells, "the page is empty until its scripts run");
+    } else {
+        draft.evidence.content = Some(SHELL);
     }
 }

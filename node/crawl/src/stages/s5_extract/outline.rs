@@ -58,7 +58,7 @@ impl Outline {
     }
 }
 
-pub(super) fn charset_hints<'a>(
+pub(crate) fn charset_hints<'a>(
     url: &'a Url,
     content_type: Option<&'a ContentType>,
     kind: DocumentKind,

@@ -8,6 +8,7 @@ mod sitemap;
 use std::collections::{HashMap, HashSet};
 
 use dolomedes_document::{
+    outline,
     scan::{
         self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax,
         links::MAX_LINKS,
@@ -32,6 +33,8 @@ use crate::{
     },
     model::{
         diagnostics::Diagnostics,
+        evidence::Evidence,
+        omission::Omission,
         shortfall::Kind,
         task::{Task, TaskKind},
     },
@@ -106,6 +109,7 @@ pub(crate) fn parse_response(
         task,
         record: &mut draft.page,
         diagnostics: &mut draft.diagnostics,
+        evidence: &mut draft.evidence,
         outlinks: Vec::new(),
         known: Vec::new(),
         traps: Vec::new(),
@@ -221,6 +225,7 @@ struct LinkCollector<'a> {
     traps: Vec<SuspectedTrap>,
     skips: &'a mut Skips,
     diagnostics: &'a mut Diagnostics,
+    evidence: &'a mut Evidence,
     has_links: bool,
     /// Bytes left for outlinks.
     outlink_room: usize,
@@ -317,6 +322,18 @@ impl LinkCollector<'_> {
         if links.counts.too_long > 0 {
             *self.skips.counts.entry(SkipReason::TooLong).or_default() += links.counts.too_long as u64;
             self.lose_links("links longer than 8 KiB were ignored");
+        }
+        if wants_links
+            && links.counts.other_scheme > 0
+            && self.follow.requests.is_empty()
+            && outline::has_script_pager(&text.text)
+        {
+            self.diagnostics.omit(Omission::ScriptPager);
+            let text = format!(
+                "a pager on {} needs a script, so its later pages are not followed; click it with --render-step, or add them as seeds",
+                host_key(url)
+            );
+            self.diagnostics.warn("pagers", text);
         }
         let mut session_ids = HashSet::new();
         for link in links.iter().filter(|link| !link.kind.is_asset()) {
@@ -424,6 +441,7 @@ impl LinkCollector<'_> {
         let page = trap::Page {
             reproduces: reproduction.is_some()
                 && self.outlinks.iter().any(|link| link.fingerprint == reproduction),
+            leads_on: !self.outlinks.is_empty(),
             url: self.source.url,
             referrer,
             depth: self.task.depth,
@@ -434,6 +452,7 @@ impl LinkCollector<'_> {
             is_secondary: is_secondary(self.source.url, self.record),
         };
         let stale = traps.observe(&page);
+        self.evidence.wants_second_fetch = page.leads_on && traps.wants_second_fetch(page.url);
         let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
         if self.task.kind == TaskKind::Page && traps.has_spent_patterns() {
             for message in &mut self.outlinks {

@@ -1,14 +1,19 @@
 //! Makes the [inventory](dolomedes_raft::command::inventory) of a visit. A core.
 
 use dolomedes_items::{Output, RuleVersion};
-use dolomedes_raft::command::inventory::{Coverage, Inventory, MAX_BYTES};
+use dolomedes_raft::command::{
+    Consumer,
+    inventory::{Coverage, Inventory, MAX_BYTES},
+};
 use dolomedes_rules::Ending;
 use dolomedes_sink::record::{SkipReason, UrlOutcome};
 use prost::Message as _;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     model::{
-        contents::{Contents, Origin, RuleContents, checksum, short},
+        contents::{Contents, Origin, Place, RuleContents, checksum, short},
+        error_code::{ErrorCode, NotRequested},
         memory::Listed,
         task::TaskKind,
     },
@@ -25,6 +30,24 @@ pub(crate) struct Found {
     pub listed: Option<Listed>,
 }
 
+/// See [`Place::series`].
+fn series(plan: &Plan<'_>) -> u64 {
+    if plan.request().method.is_some() {
+        return short(plan.identity);
+    }
+    let mut hash = 0;
+    let mut words =
+        plan.work.task.url.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).peekable();
+    while let Some(word) = words.next() {
+        if matches!(word, "page" | "paged") {
+            words.next_if(|number| number.bytes().all(|byte| byte.is_ascii_digit()));
+        } else {
+            hash = xxh3_64_with_seed(word.as_bytes(), hash);
+        }
+    }
+    hash
+}
+
 impl Found {
     /// Call it before the keys are claimed and the downloads are added to `links`.
     pub(crate) fn new(
@@ -34,6 +57,7 @@ impl Found {
         listed: Option<Listed>,
         links: &Links,
         draft: &Draft,
+        reader: Consumer,
     ) -> Self {
         let mut contents = Contents { rules_version: rules.id.clone(), ..Contents::default() };
         for ((((name, counts), filled), names), &left_out) in output
@@ -77,6 +101,16 @@ impl Found {
         contents.is_open |= output.found.next_page.is_some() && links.leads_to.is_none();
         let new = links.messages.iter().filter_map(|link| link.fingerprint);
         contents.links = new.chain(links.known.iter().copied()).map(short).collect();
+        if output.found.listings.iter().any(|page| page.is_list) {
+            contents.place = Some(Place {
+                series: series(plan),
+                next: links.leads_to.map(short),
+                total: output.found.listings.iter().find_map(|page| page.total),
+                round: plan.round(),
+                worker: reader.node,
+                epoch: reader.epoch,
+            });
+        }
         Self { contents, is_partial: output.lacks_key, listed }
     }
 
@@ -84,6 +118,7 @@ impl Found {
         let is_redirect = draft.page.redirect_to.is_some() && self.contents.rules.is_empty();
         match (end, draft.page.status) {
             (End::Refused(_), _) if plan.memory.body.is_none() => Coverage::Whole,
+            _ if draft.diagnostics.is_not_offered() => Coverage::Whole,
             _ if self.is_partial || draft.diagnostics.hide_content() => Coverage::Partial,
             _ if draft.is_missing() => Coverage::Missing,
             _ if end.error().is_some() => Coverage::Partial,
@@ -121,6 +156,8 @@ impl Found {
         });
         let is_sitemap = end.outcome() == UrlOutcome::Sitemap && coverage == Coverage::Whole;
         contents.leads_on |= is_sitemap;
+        contents.is_disallowed = end.error() == Some(ErrorCode::NotRequested(NotRequested::Robots));
+        contents.is_post = plan.request().method.is_some();
         contents.listing =
             self.listed.or(expected).map(|it| it.rule).or(contents.listing).or(is_sitemap.then(String::new));
         if coverage == Coverage::Diverted && paging.is_some_and(|it| it.is_past_end()) {

@@ -34,6 +34,7 @@ pub(crate) struct DeferredClaim {
     pub result: FetchResult,
     pub feedback: Feedback,
     pub has_links: bool,
+    pub is_plain: bool,
 }
 
 /// Lets a visit make one [`DeferredClaim`].
@@ -42,13 +43,16 @@ pub(crate) struct Deferral {
     pub result: FetchResult,
     pub feedback: Feedback,
     pub has_links: bool,
+    pub is_plain: bool,
 }
 
 impl Deferral {
     async fn submit(self, command: Command) -> Option<Answer> {
-        let Self { sender, result, feedback, has_links } = self;
+        let Self { sender, result, feedback, has_links, is_plain } = self;
         let (answer, answered) = oneshot::channel();
-        sender.send(Box::new(DeferredClaim { command, answer, result, feedback, has_links })).ok()?;
+        sender
+            .send(Box::new(DeferredClaim { command, answer, result, feedback, has_links, is_plain }))
+            .ok()?;
         answered.await.ok()
     }
 }

@@ -76,8 +76,9 @@ impl Comparer {
     }
 
     pub(crate) fn marks_changes(&self, plan: &Plan<'_>) -> bool {
-        self.recrawls || plan.round() > 0 || plan.is_repeat() || plan.revisit.legacy.is_some()
-    }
+        self.is_recrawl(plan) || plan.is_repeat() }
+
+fn is_recrawl(&self, plan: &Plan<'_>) -> bool { self.recrawls || plan.round() > 0 || plan.revisit.legacy.is_some() }
 
     /// What the extraction compares the page's items with.
     pub(crate) fn comparison(&self, plan: &Plan<'_>) -> Comparison {
@@ -257,7 +258,7 @@ impl Comparer {
     }
 
     fn mark(&self, plan: &Plan<'_>, change: Option<Change>, draft: &mut Draft) {
-        if !self.marks_changes(plan) {
+        if !self.is_recrawl(plan) {
             return;
         }
         if !(change == Some(Change::New) && plan.revisit.has_no_history()) {

@@ -2,7 +2,11 @@
 
 use bytes::Bytes;
 use dolomedes_netproto::fetch::Cut;
-use dolomedes_raft::command::{NewMessage, Outcome, QueueId, shards::slot_of};
+use dolomedes_raft::command::{
+    NewMessage, Outcome, QueueId,
+    shards::slot_of,
+    shortfalls::{MAX_PER_VISIT, OMISSIONS_SINCE, Shortfall},
+};
 use dolomedes_sink::{
     record::{Exchange, Extras, PageRecord, UrlOutcome},
     totals::Class,
@@ -13,6 +17,7 @@ use crate::{
     frontier::Frontier,
     model::{
         error_code::ErrorCode,
+        evidence::Evidence,
         exchange_times::ExchangeTimes,
         shortfall::{self, Kind},
     },
@@ -33,6 +38,8 @@ pub(crate) struct Visited {
     pub host: Option<FetchResult>,
     pub feedback: Option<Feedback>,
     pub times: Option<ExchangeTimes>,
+    /// `None` if it was cancelled.
+    pub evidence: Option<Evidence>,
     /// See [`Links::go_first`].
     pub yields_host: bool,
 }
@@ -47,6 +54,7 @@ impl Visited {
             host: None,
             feedback: None,
             times: None,
+            evidence: None,
             yields_host: false,
         }
     }
@@ -98,7 +106,10 @@ impl Recorder {
         draft.optional.shortfalls.extend(confirmed);
         if !draft.optional.shortfalls.is_empty() && self.frontier.has_account() {
             visit.shortfalls.clone_from(&draft.optional.shortfalls);
+            visit.shortfalls.retain(|entry| entry.is_loss() || self.frontier.has_version(OMISSIONS_SINCE));
+            visit.shortfalls.truncate(MAX_PER_VISIT);
         }
+        draft.optional.shortfalls.retain(Shortfall::is_loss);
         // Like the account, it needs cluster version 4.
         visit.is_detour = visit.is_detour && self.frontier.has_account();
         if links.leads_to.is_some() {

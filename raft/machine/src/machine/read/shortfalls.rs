@@ -46,7 +46,7 @@ impl State<'_> {
                 }
             }
         }
-        if account.totals.is_empty() {
+        if !account.totals.iter().any(|total| total.example.is_loss()) {
             self.add_unexplained(queue, &mut account)?;
         }
         for total in self.reconciliation(queue)?.last.shortfalls.totals {

@@ -1,0 +1,71 @@
+//! Chooses the pages that are read again before items are deleted, and holds deletions back if a listing stays unreliable. A core.
+
+use std::collections::{BTreeSet, HashSet};
+
+use dolomedes_raft::command::shortfalls::Shortfall;
+
+use super::{census::Census, listings::Listings};
+use crate::model::shortfall::Kind;
+
+/// What a scan of the keys has found.
+#[derive(Default)]
+pub(super) struct Absences {
+    /// The pages that had the items which are now missing.
+    pub owners: HashSet<u64>,
+    /// The items that only one of two readings has had.
+    pub fleeting: u64,
+}
+
+impl Absences {
+    /// `has_peers`: another node can check this, so every absence is worth a second reading.
+    pub(super) fn pages_to_read_again(&self, census: &Census, has_peers: bool) -> Vec<u64> {
+        let mut pages = Vec::new();
+        let mut affected = BTreeSet::new();
+        let mut affects_all = false;
+        for &owner in &self.owners {
+            let page = census.page(owner).filter(|page| census.reach(page).is_some());
+            match (census.listings.position(owner), page) {
+                (Some(position), _) => _ = affected.insert(position),
+                (None, Some(page)) if !page.is_listing => {
+                    pages.extend((has_peers && page.repeats == 0 && !page.is_post).then_some(owner));
+                }
+                // The page is no longer requested, and any listing may have led to it.
+                (None, _) => affects_all = true,
+            }
+        }
+
+        for (position, listing) in census.listings.all.iter().enumerate() {
+            let is_affected = affects_all || affected.contains(&position);
+            let is_doubted = is_affected && (has_peers || listing.repeated > 0)
+                || listing.has_shifted && !self.owners.is_empty();
+            if (is_doubted || listing.deficit.is_some()) && !listing.is_reread && !listing.is_post {
+                pages.extend(&listing.pages);
+            }
+        }
+        pages
+    }
+
+    /// Why the listings cannot be believed. `usual_repeats` is the most repeated entries that a sound round has had.
+    pub(super) fn objection(&self, listings: &Listings, usual_repeats: u64) -> Option<Shortfall> {
+        for listing in &listings.all {
+            if let Some((distinct, total)) = listing.deficit {
+                let cause = format!(
+                    "the listing states {total} entries, but repeats some and has only {distinct} different ones; no item is marked as gone"
+                );
+                return Some(Kind::Unstable.at(&listing.url, &cause));
+            }
+        }
+        if self.owners.is_empty() {
+            return None;
+        }
+
+        if let Some(listing) = listings.all.iter().find(|it| it.has_shifted && it.is_post) {
+            let cause = "items were not found, but are not marked as gone, because the listing may have shifted while it was read";
+            return Some(Kind::GoneUnconfirmed.at(&listing.url, cause));
+        }
+        let worst = listings.all.iter().max_by_key(|it| it.repeated).filter(|it| it.repeated > 0)?;
+        let cause = "items were not found, but are not marked as gone, because the listing may repeat other entries in their place";
+        (self.fleeting > 0 || listings.repeated() > usual_repeats)
+            .then(|| Kind::Unstable.at(&worst.url, cause))
+    }
+}

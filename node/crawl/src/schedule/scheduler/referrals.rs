@@ -1,0 +1,204 @@
+//! Makes and answers [referrals](crate::schedule::doubts::referral).
+
+use dolomedes_document::url::registrable_domain;
+use dolomedes_raft::command::rounds::Fingerprint;
+use url::Url;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{HostId, HostScheduler, evidence::Ending};
+use crate::{
+    model::{
+        answer::Answer,
+        evidence::{Evidence, Symptom},
+    },
+    politeness::FetchResult,
+    robots::VerdictKind,
+    schedule::{
+        doubts::{
+            Conclusion,
+            referral::{Offer, Referral},
+        },
+        host::{Host, Robots},
+        share::Share,
+    },
+};
+
+/// Requests in a row without a response after which another node tries.
+const FAILURES: u32 = 3;
+
+/// How long a node refers nothing after it had to take a host back.
+const ALONE_MS: u64 = 60_000;
+
+/// The hold of a host that is declined, so that it does not come back at once.
+const DECLINED_HOLD_MS: u64 = 200;
+
+impl HostScheduler {
+    /// Enables referrals, for the node with this number.
+    pub(crate) fn set_node(&mut self, node: u64) {
+        self.node = Some(node);
+    }
+
+    pub(super) fn may_refer(&self, now: u64) -> bool {
+        self.node.is_some() && now >= self.alone_until && self.share.as_ref().is_some_and(Share::has_peers)
+    }
+
+    pub(crate) fn handle_robots_answer(&mut self, id: HostId, answer: Option<Answer>) {
+        if let Some(host) = self.hosts.get_mut(&id) {
+            host.session.doubts.referrals.robots_answer = answer.map(|answer| answer.hash);
+        }
+    }
+
+    /// Returns whether this node leaves a newly leased host to the others.
+    pub(super) fn declines(&mut self, host: &mut Host, now: u64) -> bool {
+        let is_alone = !self.may_refer(now);
+        let (Some(node), Some(share)) = (self.node, &mut self.share) else { return false };
+        match host.session.doubts.referrals.on_offer(node, is_alone, now) {
+            Offer::Decline => {
+                share.stand_back(now);
+                host.pace.hold(now, DECLINED_HOLD_MS);
+                return true;
+            }
+            Offer::TakeBack if !is_alone => self.alone_until = now + ALONE_MS,
+            Offer::Take | Offer::TakeBack => {}
+        }
+        false
+    }
+
+    fn refer(&mut self, id: HostId, symptom: Symptom, subject: u64, now: u64) -> bool {
+        let Some(node) = self.node.filter(|_| self.may_refer(now)) else { return false };
+        let (Some(host), Some(share)) = (self.hosts.get_mut(&id), &mut self.share) else { return false };
+        // Any broad crawl has hosts that come and go, while the node reaches all others.
+let is_cut_off = self.silence >= FAILURES && host.answered || !self.has_response;
+let is_excused = symptom == Symptom::Unreachable && !is_cut_off;
+let earlier =
+            if symptom == Symptom::Filtered { std::mem::take(&mut self.filter.pages) } else { Vec::new() };
+        if !host.session.doubts.referrals.refer(Referral { node, symptom: symptom.into(), subject, earlier, is_excused })
+        {
+            return false;
+        }
+        if symptom == Symptom::Filtered {
+            host.expire_robots();
+        }
+        host.leaving = true;
+        host.state_changed = true;
+        share.stand_back(now);
+        true
+    }
+
+    /// The subject of another node's referral for this symptom.
+    fn referred(&self, id: HostId, symptom: Symptom) -> Option<u64> {
+        Some(self.hosts.get(&id)?.session.doubts.referrals.to(self.node?, symptom)?.subject)
+    }
+
+    fn refute(&mut self, id: HostId) {
+        let Some(host) = self.hosts.get_mut(&id) else { return };
+        let Some(referral) = host.session.doubts.referrals.refute() else { return };
+        host.state_changed = true;
+        if !referral.is_excused { self.conclusions.push((host.lease.key.clone(), Conclusion::Blame(referral.node, referral.symptom()))); }
+        if !referral.earlier.is_empty() {
+            self.conclusions.push((host.lease.key.clone(), Conclusion::Repeat(referral.earlier)));
+        }
+    }
+
+    fn max_failures(&self) -> u32 {
+        FAILURES.min(self.limits.give_up_robots)
+    }
+
+    /// Call it after the throttle has seen the result.
+    pub(super) fn review_reach(&mut self, id: HostId, result: FetchResult, now: u64) {
+        let Some(host) = self.hosts.get_mut(&id).filter(|_| self.node.is_some()) else { return };
+        if matches!(result, FetchResult::Response { .. }) {
+            host.session.doubts.referrals.on_response(); self.silence = 0; self.has_response = true;
+            if self.referred(id, Symptom::Unreachable).is_some() {
+                self.refute(id);
+            }
+            return;
+        }
+
+        self.silence = self.silence.saturating_add((result == FetchResult::Failed).into());
+let (failures, is_given_up) = (host.failures(), host.given_up(&self.limits, now).is_some());
+        // A node with a low weight gives a host away at its first failure.
+let is_leaving = self.share.as_ref().is_some_and(Share::yields_hosts);
+let is_due = (is_leaving || failures >= self.max_failures()) && (result == FetchResult::Failed || is_given_up);
+        if is_due
+            && self.refer(id, Symptom::Unreachable, 0, now)
+            && is_given_up
+            && let Some(host) = self.hosts.get_mut(&id)
+        {
+            // The next node needs an attempt of its own.
+            host.pace.reset_breaker();
+            if matches!(&host.robots, Robots::Known(verdict) if verdict.kind() == VerdictKind::Unreachable) {
+                host.robots = Robots::Unknown;
+            }
+        }
+    }
+
+    /// Returns whether the host is referred. `is_blanket`: it gives this answer for any URL.
+    pub(super) fn review_filter(
+        &mut self,
+        id: HostId,
+        url: &Url,
+        answer: Answer,
+        is_blanket: bool,
+        page: Option<Fingerprint>,
+        now: u64,
+    ) -> bool {
+        match self.referred(id, Symptom::Filtered) {
+            Some(subject) if subject == answer.hash => {
+                return self.refer(id, Symptom::Filtered, subject, now);
+            }
+            Some(_) => self.refute(id),
+            None => {}
+        }
+        if !is_blanket {
+            self.filter.on_answer(answer.hash);
+            return false;
+        }
+        let site = registrable_domain(url).or(url.host_str()).unwrap_or_default();
+        if !self.filter.on_blanket_answer(site, answer.hash, page) {
+            return false;
+        }
+        if !self.may_refer(now) && !std::mem::replace(&mut self.filter.has_other_answers, true) {
+            let text = format!(
+                "all sites so far give the same answer as {url}, even for robots.txt; check this network for a portal or a filter"
+            );
+            self.conclusions.push((Default::default(), Conclusion::Warning(text)));
+        }
+        self.refer(id, Symptom::Filtered, answer.hash, now)
+    }
+
+    /// Returns whether another node is to repeat the visit.
+    pub(super) fn review_symptoms(
+        &mut self,
+        id: HostId,
+        url: &Url,
+        evidence: &Evidence,
+        ending: &Ending,
+        now: u64,
+    ) -> bool {
+        let Some(host) = self.hosts.get_mut(&id).filter(|_| evidence.is_get) else { return false };
+        let failures = host.failures();
+        let referrals = &mut host.session.doubts.referrals;
+        let is_blanket = evidence.answer.is_some_and(|it| {
+            referrals.robots_answer == Some(it.hash) && !(it.is_page() && ending.has_links)
+        });
+        referrals.is_blanket = is_blanket;
+        if let Some(node) = evidence.refutes {
+            referrals.loser = Some(node);
+            self.conclusions.push((host.lease.key.clone(), Conclusion::Blame(node, Symptom::Missing)));
+        }
+
+        let page = xxh3_64(url.as_str().as_bytes());
+        if let Some(symptom) = evidence.symptom {
+            return self.refer(id, symptom, page, now);
+        }
+        if ending.is_unreachable && failures + 1 >= self.max_failures() {
+            return self.refer(id, Symptom::Unreachable, 0, now);
+        }
+        let Some(answer) = evidence.answer.filter(|_| ending.has_record) else { return false };
+        if self.referred(id, Symptom::Handler) == Some(page) {
+            self.refute(id);
+        }
+        self.review_filter(id, url, answer, is_blanket, Some(evidence.page.into()), now)
+    }
+}

@@ -1,0 +1,52 @@
+"""A node whose network fails loses its hosts to another, but a site's own refusal binds them all."""
+
+import pytest
+
+from complete.notices import article, front
+from kit import NOT_FOUND, Cluster, Response, Site, html, redirect
+from render.harness import LOCAL, json_lines, rule_file
+
+
+class Web:
+    """Sites of five articles. The first node that comes gets `lie(request)` in their place."""
+
+    def __init__(self, count, lie, *options):
+        self.cluster, self.lie, self.victim = Cluster(2), lie, None
+        self.site = Site(default=self.answer)
+        seeds = [self.site.url(host=f"site{number}.test") for number in range(count)]
+        self.cluster("job", "submit", "--name", "a", "--seed", *seeds, *LOCAL, "--delay", "300ms", "--retry-delay", "50ms", *options)
+
+    def answer(self, request):
+        node = next(node for node in self.cluster.nodes if node.has_sent(request))
+        self.victim = self.victim or node
+        return self.lie(request) if self.lie and node is self.victim else truth(request)
+
+
+def truth(request):
+    return {"/": front(5), "/robots.txt": NOT_FOUND}.get(request.path) or article(request)
+
+
+TITLES = {"name": "page", "match": {"url": "/a/"}, "key": ["url"], "fields": {"url": {"template": "{{ url }}"}, "title": {"css": "title"}}}
+
+
+@pytest.mark.parametrize("lie", [None, Response(status=403), html("Accept the terms"), redirect("http://portal.example/")])
+def test_another_node_gets_the_pages_and_health_names_the_first(lie):
+    web = Web(12, lambda _: lie, "--rules", rule_file(TITLES))
+    web.cluster("job", "wait", "a", "--strict")
+    assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 60
+    problems = web.cluster.json("cluster", "health")["problems"]
+    assert [(it["kind"], it["nodes"]) for it in problems] == [("fetch", [web.victim.id])]
+
+
+def test_one_sites_ban_is_not_tried_from_another_node():
+    web = Web(1, lambda _: Response(status=403))
+    assert [it["kind"] for it in web.cluster.json("job", "wait", "a", code=None)["shortfalls"]] == ["status_403"]
+    assert len(web.site.log) == 2
+
+
+def test_what_only_one_node_misses_is_not_deleted():
+    web = Web(4, None, "--rules", rule_file(TITLES))
+    web.cluster("job", "wait", "a", "--strict")
+    web.lie = lambda it: {"/": front(4), "/a/4": NOT_FOUND}.get(it.path) or truth(it)
+    web.cluster("job", "refresh", "a", "--wait", "--strict")
+    assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 20
