@@ -48,7 +48,7 @@ class SharedOptions(TypedDict, total=False):
     max_crawl_delay: Duration
     """Upper limit for a Crawl-delay in robots.txt [default: 1m]."""
     breaker_threshold: int
-    """Open a host's circuit breaker after this many 403 or 429 responses in a row and a rejected probe; 0 disables it [default: 10]."""
+    """Open a host's circuit breaker after this many 403 or 429 responses in a row and a rejected probe; 0 disables it, and the checks for ban notices [default: 10]."""
     breaker_cooldown: Duration
     """Time until an open circuit breaker probes its host again [default: 10m]."""
     breaker_probes: int
@@ -69,6 +69,8 @@ class SharedOptions(TypedDict, total=False):
     """Follow logout links even if the crawl has credentials."""
     follow_action: str | Sequence[str]
     """Follow the links that match this regular expression even if they look like actions, such as `/delete`, and the crawl has credentials (repeatable)."""
+    safe_link: str | Sequence[str]
+    """Follow only the links that match this regular expression, and skip all others as possible actions (repeatable)."""
     keep_tracking: bool
     """Keep session and tracking parameters in URLs."""
     sort_query: bool
@@ -271,6 +273,7 @@ KINDS: dict[str, tuple[str, bool]] = {
     "assets_host": ("HOST", True),
     "follow_logout": ("", False),
     "follow_action": ("RE", True),
+    "safe_link": ("RE", True),
     "keep_tracking": ("", False),
     "sort_query": ("", False),
     "fold_twins": ("", False),

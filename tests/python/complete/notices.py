@@ -102,3 +102,27 @@ def test_a_night_with_one_page_everywhere_is_incomplete():
     assert strictly(job) and strictly(job)
     site.routes, site.default = {"/": front(20)}, article
     assert not strictly(job) and not wrong_pages(job)
+
+
+def test_a_ban_that_spares_the_listings_is_found():
+    site = banning(0, range(4, 999), lambda _: html(prose(1)))
+    lists = {f"/list/{it}": html(prose(it + 2) + links(f"/a/{it + 4}")) for it in range(6)}
+    site.routes |= {"/": front(4, *lists), **lists}
+    assert strictly(Crawl(site.url(), "--breaker-cooldown", "100ms")) == {"host_blocked": 6}
+
+
+def test_one_page_in_place_of_many_gets_a_warning_at_any_share():
+    site = Site({"/": front(40)}, default=article)
+    job = Crawl(site.url(), "--refresh").run()
+    site.routes |= {f"/a/{it}": html(prose(1)) for it in range(20, 32)}
+    assert "used to differ" in job.run().stderr
+
+
+def test_a_gate_that_renews_a_cookie_is_no_block():
+    def answer(request):
+        is_current = len(site.log) < 8 or request.headers["Cookie"]
+        return article(request) if is_current else redirect(f"/renew?to={request.path}")
+
+    site = Site({"/": front(20), "/renew": lambda it: redirect(it.query[3:], **{"Set-Cookie": "ok=1"})}, default=answer)
+    job = Crawl(site.url(), "--strict").run()
+    assert not wrong_pages(job) and "warning" not in job.stderr and "breaker" not in job.stderr

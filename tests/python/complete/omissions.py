@@ -103,3 +103,22 @@ def test_numbers_media_and_data_are_content_beside_a_changing_footer(content):
 def test_a_latin1_header_gives_way_only_to_a_declaration_that_fits(title, actual, declared):
     page = Response(f"<meta charset={declared}><title>{title}</title>".encode(actual), "text/html; charset=ISO-8859-1")
     assert Crawl(Site({"/": page}).url()).run().records()[0]["title"] == title
+
+
+def test_a_redirect_to_the_list_with_a_message_is_an_action_too():
+    site = Site({"/": front(20)}, default=lambda it: redirect("/?saved=1") if it.query else html(links("?take"), title=it.path))
+    assert omitted(Crawl(site.url(), *LOGIN)) == [["actions"], []] and sum(it.query == "take" for it in site.log) == 3
+
+
+def test_links_for_members_are_no_loss_to_a_visitor():
+    site = Site({"/": front(20), "/login": html("Who?")}, default=redirect("/login"))
+    assert omitted(Crawl(site.url())) == [[], ["sign_in_pages"]]
+
+
+def test_a_rate_limit_and_a_former_page_are_not_restricted():
+    site = Site({"/": front(4), "/login": html("Who?")}, default=lambda it: article(it) if it.headers["Cookie"] else redirect("/login"))
+    site.routes["/a/3"] = Response(status=403, headers={"Retry-After": "0"})
+    job = Crawl(site.url(), *LOGIN, "--refresh")
+    assert strictly(job) == {"status_403": 1}
+    site.routes |= {"/a/2": redirect("/login"), "/a/3": article}
+    assert [omitted(job) for _ in range(3)] == [[[], []]] * 3

@@ -82,3 +82,13 @@ def test_a_listing_that_has_shifted_is_read_again(is_killed):
     child.finish()
     assert set(site.ids) <= spider.table().keys()
     assert not spider.round() and sorted(spider.table()) == site.ids
+
+
+def test_a_broken_listing_keeps_items_without_a_key():
+    site = listing()
+    spider = Spider(site.url(), {name: it for name, it in PAGED.items() if name != "key"})
+    assert not spider.round()
+    site.broken[2] = NOT_FOUND
+    assert spider.round() and len(spider.table()) == 10
+    site.broken.clear()
+    assert not spider.round() and len(spider.table()) == 10

@@ -358,6 +358,7 @@ async fn work_on(
             slot_times: Default::default(),
             consumer,
             plain_pages: KnownCache::with_bytes(1 << 20),
+            trial_targets: KnownCache::with_bytes(64 << 10),
         });
         let preflight = Arc::new(Preflight {
             stages: stages.clone(),

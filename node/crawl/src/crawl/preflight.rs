@@ -11,6 +11,7 @@ use dolomedes_document::{
     scan::{self, ContentType, DocumentKind},
     url::{host_key, registrable_domain},
 };
+use dolomedes_netproto::fetch::redirect;
 use dolomedes_options::PolitenessBy;
 use dolomedes_raft::command::NewMessage;
 use lru::LruCache;
@@ -84,13 +85,32 @@ impl Preflight {
         &self,
         probe: Probe,
         url: &Url,
+        robots: Option<Arc<RobotsVerdict>>,
+        pause_ms: u64,
         sent: &(dyn Fn() + Send + Sync),
     ) -> Visited {
         let Stages { requester, links, .. } = &*self.stages;
         let max_body =
             matches!(probe, Probe::Rejection | Probe::Anonymous | Probe::Session).then_some(PROBE_BODY_BYTES);
         let call = Call { is_anonymous: probe == Probe::Anonymous, ..requester.call(url, max_body) };
-        let reply = requester.send(call, sent).await;
+        let mut reply = requester.send(call, sent).await;
+
+        // A gate that only renews a cookie is no block.
+        if probe == Probe::GoodPage
+            && let Ok(response) = &reply.result
+            && let Ok(Some(gate)) = redirect::location(url, response.status, &response.headers)
+            && gate.origin() == url.origin()
+            && links.action(&gate).is_none()
+            && !links.is_excluded(&gate)
+            && robots.is_none_or(|robots| robots.allows(&gate))
+        {
+            tokio::time::sleep(Duration::from_millis(pause_ms) + reply.extra_delay).await;
+            let next = requester.send(requester.call(&gate, Some(PROBE_BODY_BYTES)), sent).await;
+            if next.cookies_changed && matches!(next.status(), Some(300..400)) {
+                reply = next;
+            }
+        }
+
         let response = reply.result.as_ref().ok();
 
         if probe == Probe::Volatile

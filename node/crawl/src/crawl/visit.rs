@@ -78,6 +78,8 @@ pub(crate) struct Stages {
     pub consumer: dolomedes_raft::command::Consumer,
     /// The fingerprints of the pages that were fetched without TLS.
     pub plain_pages: KnownCache,
+    /// Those of the pages that links on trial have redirected to.
+    pub trial_targets: KnownCache,
 }
 
 /// What the stages before the comparison have found.

@@ -259,6 +259,10 @@ impl LinkRules {
         self.has_rounds && self.logged.as_ref().is_none_or(is_first)
     }
 
+    pub(crate) fn is_excluded(&self, url: &Url) -> bool {
+        self.scope.is_excluded(url)
+    }
+
     /// Whether `--assets-host` lets in an out-of-scope URL.
     pub(crate) fn is_on_assets_host(&self, url: &Url) -> bool {
         self.assets_hosts.iter().any(|pattern| host_pattern::matches(pattern, url))

@@ -68,7 +68,7 @@ pub(crate) struct Contents {
     /// Whether robots.txt has kept the visit from making its request.
     #[prost(bool, tag = "13")]
     pub is_disallowed: bool,
-    /// Whether its request has another method than GET, and so is never repeated for a doubt.
+    /// Whether it is the result of another method than GET, and so is never repeated for a doubt.
     #[prost(bool, tag = "14")]
     pub is_post: bool,
     /// Present for a page of a listing.

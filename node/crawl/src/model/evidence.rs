@@ -50,9 +50,9 @@ pub(crate) struct Evidence {
     pub page: u128,
     /// Whether it is a GET without further headers, which a probe can repeat.
     pub is_plain: bool,
-    pub is_get: bool,
-/// Whether it may have changed something under a login, so that no probe repeats it.
-pub may_be_action: bool,
+    pub is_repeatable: bool,
+    /// Whether it may have changed something under a login, so that no probe repeats it.
+    pub may_be_action: bool,
     /// Whether a redirect has led to it.
     pub is_target: bool,
     pub answer: Option<Answer>,
@@ -60,6 +60,8 @@ pub may_be_action: bool,
     pub content: Option<u64>,
     /// Whether data is surely lost if most of the host has that content.
     pub is_substitute: bool,
+    /// A hash of the other body that the page had at its last visit.
+    pub replaces: Option<u64>,
     pub symptom: Option<Symptom>,
     /// The node to which this page was missing a moment ago.
     pub refutes: Option<u64>,

@@ -85,6 +85,9 @@ pub(crate) struct Memory {
     /// In a job with rules, the node that has made the last visit.
     #[prost(uint64, optional, tag = "10")]
     pub node: Option<u64>,
+    /// Whether a temporary redirect has ever taken the place of its body.
+    #[prost(bool, tag = "11")]
+    pub had_body: bool,
 }
 
 /// What a page of a listing should look like.
@@ -202,6 +205,7 @@ impl Memory {
             }
             Found::Redirect { target, for_good, round } => {
                 self.has_moved = for_good;
+                self.had_body |= self.body.is_some() && !for_good;
                 // A redirect in a later round shows that the first did not return. Within a round, it may still be under way.
                 let lost = self.body.take_if(|_| for_good || self.hidden && self.hidden_in != round);
                 (self.redirect, self.hidden, self.hidden_in) = (Some(target), self.body.is_some(), round);

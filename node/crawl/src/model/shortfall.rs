@@ -142,7 +142,7 @@ impl Kind {
             Self::Unreconciled => "leave out fields that change at each request, or divide the job",
             Self::Duplicated => "give the rule a `key`, which drops duplicates, and submit the job again",
             Self::SameAnswer => {
-                "look at it in a browser, and give the crawl the cookie of a gate or a login, or wait for the site"
+                "look at it in a browser, and give the crawl the cookie of a gate or a login, or wait for the site (a new crawl can --exclude such links)"
             }
             Self::Shells => "pass --render auto",
             Self::Unstable => {

@@ -323,7 +323,7 @@ impl Pass<'_> {
         if out_of_sight > 0 && census.doubts.is_open {
             let reporter = &self.own.reporter;
             let text = format!(
-                "{out_of_sight} items were not found, but are not marked as gone, because a budget, `max`, the depth or the scope ends a listing early"
+                "{out_of_sight} items were not found, but are not marked as gone, because a budget, `max`, the depth, the scope or a skipped action ends a listing early"
             );
             reporter.watch.announce(&reporter.job, reporter.now_ms(), text);
         }

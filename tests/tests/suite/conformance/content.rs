@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use dolomedes_tests::process::Job;
-use dolomedes_tests::site::zoo::{self, pushback, sitemaps};
-use dolomedes_tests::site::{Reply, Request, Site};
-use dolomedes_tests::wait::eventually;
+use dolomedes_tests::{
+    process::Job,
+    site::{
+        Reply, Request, Site,
+        zoo::{self, pushback, sitemaps},
+    },
+    wait::eventually,
+};
 
 use crate::mini::{self, DEADLINE, as_is, crawl, crawl_fixtures, fixture};
 
@@ -125,7 +129,8 @@ fn e25_traps_end_without_affecting_other_hosts() {
     for trap in &traps {
         let url = url::Url::parse(&mini::fixture_url(&site, trap)).unwrap();
         let requests = site.log().pages(url.host_str().unwrap());
-        assert!((1..=150).contains(&requests), "{}: {requests} requests", trap.name);
+        // Probes cost no budget.
+        assert!((1..=165).contains(&requests), "{}: {requests} requests", trap.name);
     }
     let notes = |host: &str| {
         let of_host = done.records.all.iter().filter(|record| record.url().contains(host));

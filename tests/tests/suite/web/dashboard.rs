@@ -1,12 +1,16 @@
 //! The dashboard's figures and actions, over HTTP and in a browser.
 
-use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::{
+    process::Command,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+};
 
-use dolomedes_tests::cluster::{Cluster, TIMEOUT};
-use dolomedes_tests::process::{Job, Process, python_with};
-use dolomedes_tests::site::{Reply, Request, Site};
-use dolomedes_tests::wait::eventually;
+use dolomedes_tests::{
+    cluster::{Cluster, TIMEOUT},
+    process::{Job, Process, python_with},
+    site::{Reply, Request, Site},
+    wait::eventually,
+};
 use serde_json::Value;
 
 use super::{Endpoint, SCRIPTED, cluster, token};
@@ -37,7 +41,8 @@ pub(super) fn submit(cluster: &Cluster, seeds: &[String], more: &[&str]) {
     cluster.command(&args).expect_code(0);
 }
 
-/// Whether the chart has gone quiet, and both it and the counter show as many pages as the site served.
+/// Whether the chart has gone quiet, and both it and the counter show as many pages as the site served. The shop's pages are
+/// alike, so probes have to be off.
 fn matches_site(job: &Value, site: &Site) -> bool {
     let rates =
         job["series"].as_array().unwrap().iter().map(|point| point["pages_per_second"].as_f64().unwrap());
@@ -56,6 +61,7 @@ fn a_crawl_can_be_paused_resumed_and_redriven() {
     for seed in shop(&site) {
         job.seed(seed);
     }
+    job.set("--breaker-threshold", "0");
     let crawl = job.set("--http-listen", "127.0.0.1:0").set("--delay", "100").set("--traps", "off").start();
     let http = Endpoint::of(&crawl);
     let act = |action: &str| http.poll(&format!("POST /api/jobs/crawl/{action}"), &[], |_| true);
@@ -80,7 +86,7 @@ fn a_crawl_can_be_paused_resumed_and_redriven() {
 #[test]
 fn every_node_charts_the_whole_job_even_after_one_dies() {
     let (mut cluster, site) = (cluster(3), Site::start());
-    submit(&cluster, &shop(&site)[..3], &["--max-pages", "30"]);
+    submit(&cluster, &shop(&site)[..3], &["--max-pages", "30", "--breaker-threshold", "0"]);
     let token = format!("Authorization: Bearer {}", cluster.token().unwrap());
     let complete = |job: &Value| job["state"] == "finished" && matches_site(job, &site);
     let endpoints = [0, 1, 2].map(|place| Endpoint::of(cluster.process(place)));

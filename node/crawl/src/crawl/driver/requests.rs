@@ -100,7 +100,11 @@ impl Run {
                 let now = self.driver.clock.now_ms();
                 let mut revisit = self.driver.scheduler.take_revisit(host, work.id);
                 let url = revisit.written.clone().unwrap_or_else(|| work.url.clone());
-                let probe = self.driver.scheduler.probe(host, &work.url, now);
+                // Nothing may come between a POST and the request for its result.
+                let follows_post = revisit.request.as_ref().is_some_and(|request| !request.after.is_empty());
+                let probe =
+                    if follows_post { None } else { self.driver.scheduler.probe(host, &work.url, now) };
+                let robots = probe.as_ref().and_then(|_| self.driver.scheduler.robots(host));
                 if probe.is_none() {
                     self.driver.scheduler.brief(host, &url, &mut revisit.briefing, now);
                 }
@@ -121,7 +125,9 @@ impl Run {
                     let (defer, mut deferred) = oneshot::channel();
                     // Boxed, because spawning and ending a task copy its whole future several times.
                     let mut visit: BoxFuture<'_, Visited> = match &probe {
-                        Some((probe, url)) => Box::pin(preflight.probe_page(*probe, url, &notify)),
+                        Some((probe, url)) => {
+                            Box::pin(preflight.probe_page(*probe, url, robots, revisit.pause_ms, &notify))
+                        }
                         None => Box::pin(stages.visit(&work, revisit, &notify, may_defer.then_some(defer))),
                     };
                     let mut is_deferred = false;

@@ -1,9 +1,9 @@
 //! Applies a visit's briefing, and collects its [`Evidence`] and its omissions.
 
-use crate::stages::Links;
 use dolomedes_document::url::action;
 use dolomedes_netproto::fetch::{Fetched, redirect};
 use dolomedes_sink::record::SkipReason;
+use http::header;
 use url::{Position, Url};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,7 +19,7 @@ use crate::{
         shortfall::Kind,
         sign_in,
     },
-    stages::{Again, Draft, End, s1_plan::Plan},
+    stages::{Again, Draft, End, Links, s1_plan::Plan},
 };
 
 pub(super) fn of_plan(plan: &Plan<'_>) -> Evidence {
@@ -27,7 +27,7 @@ pub(super) fn of_plan(plan: &Plan<'_>) -> Evidence {
         page: plan.page(),
         // The pages past the ends of listings are alike, and are judged as such.
         is_plain: plan.is_plain() && plan.request().paging.is_none() && !plan.is_links_only(),
-        is_get: plan.request().method.is_none(),
+        is_repeatable: plan.is_repeatable(),
         is_target: !plan.work.task.via.is_empty(),
         ..Evidence::default()
     }
@@ -35,7 +35,16 @@ pub(super) fn of_plan(plan: &Plan<'_>) -> Evidence {
 
 /// A page that the user has named, or that has been served before, is a loss whatever keeps it away.
 fn is_expected(plan: &Plan<'_>) -> bool {
-    plan.work.task.is_seed() || plan.memory.body.is_some() || plan.revisit.request.is_some()
+    plan.work.task.is_seed()
+        || plan.memory.had_body
+        || plan.memory.body.is_some()
+        || plan.revisit.request.is_some()
+}
+
+fn is_rate_limited(response: &Fetched) -> bool {
+    response.headers.iter().any(|(name, value)| {
+        name == header::RETRY_AFTER || name.as_str().ends_with("limit-remaining") && value == "0"
+    })
 }
 
 impl Stages {
@@ -43,7 +52,7 @@ impl Stages {
     pub(super) fn needs_other_node(&self, plan: &Plan<'_>) -> bool {
         plan.is_repeat()
             && plan.revisit.briefing.may_refer
-            && plan.request().method.is_none()
+            && plan.is_repeatable()
             && plan.memory.node == self.recorder.frontier.node()
     }
 
@@ -55,20 +64,24 @@ impl Stages {
         draft: &mut Draft,
     ) -> Result<bool, Again> {
         let url = plan.requested();
-        let is_refused = matches!(reply.status(), Some(401 | 403));
+        let is_refused =
+            matches!(reply.status(), Some(401 | 403)) && !reply.result.as_ref().is_ok_and(is_rate_limited);
         if sign_in::is_sign_in_page(url) {
             if reply.status() == Some(401) && !is_expected(plan) && !draft.evidence.is_target {
                 draft.diagnostics.omit(Omission::SignInPage);
             }
             return Ok(false);
         }
-        if self.links.actions.is_none() {
-            return Ok(false);
-        }
 
         let target =
             reply.result.as_ref().ok().and_then(|it| redirect::location(url, it.status, &it.headers).ok()?);
         let is_sent_away = target.is_some_and(|target| sign_in::is_sign_in_page(&target));
+        if self.links.actions.is_none() {
+            if is_sent_away && !is_expected(plan) {
+                draft.diagnostics.omit(Omission::SignInPage);
+            }
+            return Ok(false);
+        }
         if !is_refused && !is_sent_away && reply.login_failure != Some(LoginFailure::Forbidden) {
             return Ok(false);
         }
@@ -105,10 +118,17 @@ impl Stages {
         // The page may get a parameter with a message.
         let task = &plan.work.task;
         let is_referrer = [target.as_str(), &target[..Position::AfterPath]].contains(&task.referrer_url()?);
-        let fingerprint = self.links.fingerprint(target.as_str());
-        let is_known = (0..=self.links.rank(task.depth))
-            .any(|rank| self.links.known.contains(known::entry(fingerprint, rank)));
-        Some(is_referrer || is_known)
+        let is_known = |page| {
+            (0..=self.links.rank(task.depth)).any(|rank| self.links.known.contains(known::entry(page, rank)))
+        };
+        let page = self.links.fingerprint(target.as_str());
+        if is_referrer || is_known(page) || self.trial_targets.contains(page) {
+            return Some(true);
+        }
+
+        // The query of another known page may be a message or select new content. The next link shows which.
+        self.trial_targets.insert(page);
+        (!is_known(self.links.fingerprint(&target[..Position::AfterPath]))).then_some(false)
     }
 
     /// Call it before the comparison takes the memory of the last visit.
@@ -133,17 +153,21 @@ impl Stages {
             let is_back = is_served && plan.is_repeat() && plan.memory.body.is_none();
             draft.evidence.refutes = last.filter(|_| is_back && last != plan.memory.node);
         }
-        if draft.evidence.content.is_none() && draft.evidence.is_plain {
+        if draft.evidence.content.is_none() && draft.evidence.is_plain && !draft.diagnostics.is_not_offered()
+        {
             set_content(plan, is_served, draft);
         }
     }
 
     /// An action answers with a redirect, a bare confirmation, or a page whose links are all known.
-pub(super) fn may_be_action(&self, plan: &Plan<'_>, links: &Links, draft: &Draft) -> bool {
-if self.links.actions.is_none() || plan.work.task.is_seed() { return false; }
-draft.page.title.is_none() || links.messages.is_empty() && action::has_argument(&plan.work.url) }
+    pub(super) fn may_be_action(&self, plan: &Plan<'_>, links: &Links, draft: &Draft) -> bool {
+        if self.links.actions.is_none() || plan.work.task.is_seed() {
+            return false;
+        }
+        draft.page.title.is_none() || links.messages.is_empty() && action::has_argument(&plan.work.url)
+    }
 
-fn has_plain_twin(&self, plan: &Plan<'_>) -> bool {
+    fn has_plain_twin(&self, plan: &Plan<'_>) -> bool {
         let twin =
             plan.work.task.url.strip_prefix("https").and_then(|rest| Url::parse(&format!("http{rest}")).ok());
         twin.is_some_and(|twin| {
@@ -163,10 +187,12 @@ fn set_content(plan: &Plan<'_>, is_served: bool, draft: &mut Draft) {
         && let Some(digest) = &page.digest
     {
         evidence.content = Some(xxh3_64(digest.as_bytes()));
-        evidence.is_substitute |= plan
-            .memory
-            .body
-            .as_ref()
-            .is_some_and(|last| Body::parse_digest(digest).as_ref() != Some(&last.digest));
     }
+    let digest = page.digest.as_deref().filter(|_| plan.memory.body.is_some()).and_then(Body::parse_digest);
+    let last = plan
+        .memory
+        .body
+        .as_ref()
+        .filter(|last| evidence.content.is_some() && digest.as_ref() != Some(&last.digest));
+    evidence.replaces = last.map(|last| xxh3_64(&last.digest));
 }

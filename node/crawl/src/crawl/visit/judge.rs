@@ -61,7 +61,7 @@ impl Stages {
                 Kind::Page(code),
                 "the response is a notice that the host serves in place of its pages",
             );
-            if plan.request().method.is_some() {
+            if !plan.is_repeatable() {
                 return Err(Stop::ended(End::GivenUp(UrlOutcome::Failed, code), Some(response)));
             }
             return Err(self.repeat(plan, code, Ok(response)));

@@ -1,7 +1,10 @@
 //! Notices that most URLs of a host have the very same content. No probe can tell whether that is right if it has been so from the start.
 
 use super::{Conclusion, MAX_URL_BYTES};
-use crate::model::{evidence::SHELL, shortfall::Kind};
+use crate::model::{
+    evidence::{Evidence, SHELL},
+    shortfall::Kind,
+};
 
 /// Fewer may be aliases, or dead links.
 const MIN_COUNT: u64 = 10;
@@ -29,6 +32,13 @@ pub(crate) struct Majority {
     has_warned: bool,
     #[prost(string, tag = "8")]
     example: String,
+    /// The content that has replaced the most others since the last round, by a vote of its own, and the last of those.
+    #[prost(fixed64, optional, tag = "9")]
+    replacement: Option<u64>,
+    #[prost(uint64, tag = "10")]
+    replaced: u64,
+    #[prost(fixed64, optional, tag = "11")]
+    last_replaced: Option<u64>,
 }
 
 impl Majority {
@@ -37,13 +47,9 @@ impl Majority {
     }
 
     /// `is_last`: the host has no further URL for now.
-    pub(crate) fn on_page(
-        &mut self,
-        url: &str,
-        content: Option<u64>,
-        is_substitute: bool,
-        is_last: bool,
-    ) -> Option<Conclusion> {
+    pub(crate) fn on_page(&mut self, url: &str, evidence: &Evidence, is_last: bool) -> Option<Conclusion> {
+        let content = evidence.content;
+        let has_replaced_many = self.count_replacement(evidence);
         self.pages += 1;
         if self.lead == 0 && self.candidate != content {
             (self.candidate, self.count) = (content, 0);
@@ -60,8 +66,13 @@ impl Majority {
             return (!self.is_lost).then(|| self.shortfall());
         }
         if self.count < MIN_COUNT || self.count * 3 < self.pages * 2 {
-            return None;
+            let is_due = has_replaced_many && !std::mem::replace(&mut self.has_warned, true);
+            return is_due.then(|| Conclusion::Warning(format!("many pages that used to differ now have the very same content as {url}; check that it is no error, ban or gate")));
         }
+        // A page may have several links that only members can use, so a gate has to leave little else.
+        let is_substitute = evidence.is_substitute
+            && (content == Some(SHELL) || self.count * 6 >= self.pages * 5)
+            || has_replaced_many;
         if is_candidate && (is_substitute || self.substitute == content) {
             self.substitute = content;
             self.is_lost = true;
@@ -75,6 +86,20 @@ impl Majority {
             "most URLs of its host give the very same answer as {}; check that it is no error, ban or gate",
             self.example
         )))
+    }
+
+    /// Returns whether this page's content has replaced many different ones.
+    fn count_replacement(&mut self, evidence: &Evidence) -> bool {
+        if evidence.replaces.is_none() || evidence.replaces == self.last_replaced {
+            return false;
+        }
+        self.last_replaced = evidence.replaces;
+        if self.replaced == 0 {
+            self.replacement = evidence.content;
+        }
+        let is_same = self.replacement == evidence.content;
+        self.replaced = if is_same { self.replaced + 1 } else { self.replaced - 1 };
+        is_same && self.replaced >= MIN_COUNT
     }
 
     fn shortfall(&self) -> Conclusion {

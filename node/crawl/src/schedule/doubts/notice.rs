@@ -20,6 +20,7 @@ const MAX_CHECKED: usize = 32;
 
 /// A block takes so many good pages, if there are that many, because one may itself have been an error page.
 const WITNESSES: usize = 2;
+const MAX_GOOD: usize = 9;
 
 /// How often in a round pages are repeated for a notice that has passed. Some pages differ at each request.
 const MAX_PASSED: u32 = 32;
@@ -45,8 +46,8 @@ struct Check {
     #[prost(message, required, tag = "1")]
     suspect: Sample,
     /// Those that are still to be probed.
-#[prost(string, repeated, tag = "2")]
-good_pages: Vec<String>,
+    #[prost(string, repeated, tag = "2")]
+    good_pages: Vec<String>,
     #[prost(bool, tag = "3")]
     asks_again: bool,
     #[prost(bool, tag = "4")]
@@ -65,7 +66,7 @@ pub(crate) enum Finding {
 pub(crate) struct Notices {
     #[prost(message, repeated, tag = "1")]
     recent: Vec<Recent>,
-    /// The last few pages with different answers.
+    /// The last few pages of each [`section`] with different answers.
     #[prost(message, repeated, tag = "2")]
     good: Vec<Sample>,
     /// The host's first page, which outlasts a round, unlike an article.
@@ -84,8 +85,14 @@ pub(crate) struct Notices {
     /// How often the notice has come since the last probe.
     #[prost(uint32, tag = "8")]
     relapses: u32,
-#[prost(uint32, tag = "9")]
-passed: u32,
+    #[prost(uint32, tag = "9")]
+    passed: u32,
+}
+
+/// The directory of a URL without its digits. A ban may cover the products of a site, and spare its listings.
+fn section(url: &str) -> impl Iterator<Item = u8> {
+    let path = url.split('?').next().unwrap_or(url).trim_end_matches('/');
+    path[..path.rfind('/').unwrap_or(0)].bytes().filter(|byte| !byte.is_ascii_digit())
 }
 
 impl Notices {
@@ -95,6 +102,10 @@ impl Notices {
 
     pub(crate) fn is_blocked(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.is_blocked)
+    }
+
+    pub(crate) fn suspects_redirect(&self) -> bool {
+        self.check.as_ref().is_some_and(|check| !check.suspect.answer.is_page())
     }
 
     pub(crate) fn last_good_page(&self) -> Option<&str> {
@@ -116,11 +127,11 @@ impl Notices {
 
     /// `may_be_action`: the URL must not be probed.
     pub(crate) fn on_page(&mut self, url: &str, page: Fingerprint, answer: Answer, may_be_action: bool) {
-        let sample = Sample { url: url.to_owned(), answer };
+        let sample = Sample { url: url[..url.floor_char_boundary(MAX_URL_BYTES)].to_owned(), answer };
         if self.notice == Some(answer.hash) {
             self.relapses += 1;
             if self.check.is_none() && self.relapses as usize >= THRESHOLDS[0] {
-                self.begin_check(Sample { url: String::new(), answer }, true, false);
+                self.begin_check(sample, true, false);
             }
             return;
         }
@@ -139,18 +150,28 @@ impl Notices {
             self.begin_check(sample, checks > 0, asks_again);
         } else if answer.is_page() && count == 1 && !may_be_action {
             self.first.get_or_insert_with(|| sample.clone());
-            push_bounded(&mut self.good, sample, WITNESSES + 1);
+            // The newest may be the first copy of a notice.
+            let mut siblings =
+                self.good.iter().enumerate().rev().filter(|(_, good)| section(&good.url).eq(section(url)));
+            if let Some((oldest, _)) = siblings.nth(WITNESSES) {
+                self.good.remove(oldest);
+            }
+            push_bounded(&mut self.good, sample, MAX_GOOD);
         }
     }
 
     /// A page of an earlier round may have changed for good reasons, so it counts only if the suspicion `is_strong`.
     fn begin_check(&mut self, suspect: Sample, is_strong: bool, asks_again: bool) {
-        let mut good_pages = Vec::new();
-for good in self.good.iter().rev().filter(|good| !good.answer.resembles(suspect.answer)).take(WITNESSES) { good_pages.push(good.url.clone()); }
-let first = self.first.as_ref().filter(|first| !first.answer.resembles(suspect.answer));
-if good_pages.is_empty() && is_strong { good_pages.extend(first.map(|first| first.url.clone())); }
+        let mut candidates =
+            Vec::from_iter(self.good.iter().rev().filter(|good| !good.answer.resembles(suspect.answer)));
+        candidates.sort_by_key(|good| section(&good.url).ne(section(&suspect.url)));
+        let mut good_pages = Vec::from_iter(candidates.iter().take(WITNESSES).map(|good| good.url.clone()));
+        let first = self.first.as_ref().filter(|first| !first.answer.resembles(suspect.answer));
+        if good_pages.is_empty() && is_strong {
+            good_pages.extend(first.map(|first| first.url.clone()));
+        }
 
-self.relapses = 0;
+        self.relapses = 0;
         if good_pages.is_empty() && (!asks_again || first.is_none()) {
             return self.pass(suspect.answer);
         }
@@ -168,8 +189,12 @@ self.relapses = 0;
         let Some(mut check) = self.check.take() else { return Finding::Nothing };
         let suspect = check.suspect.answer;
         if check.good_pages.is_empty() {
-// Either answer may be the wrong one, so neither counts as a notice from now on.
-if answer.is_some_and(|answer| answer.is_page() && !answer.resembles(suspect)) && self.passed < MAX_PASSED { self.passed += 1; self.discard(suspect.hash);
+            // Either answer may be the wrong one, so neither counts as a notice from now on.
+            if answer.is_some_and(|answer| answer.is_page() && !answer.resembles(suspect))
+                && self.passed < MAX_PASSED
+            {
+                self.passed += 1;
+                self.discard(suspect.hash);
             } else {
                 self.pass(suspect);
             }
@@ -177,8 +202,13 @@ if answer.is_some_and(|answer| answer.is_page() && !answer.resembles(suspect)) &
         }
 
         if answer.is_some_and(|answer| answer.hash == suspect.hash) || check.is_blocked && has_failed {
-if check.good_pages.len() > 1 { check.good_pages.remove(0); self.check = Some(check); return Finding::Nothing; }
-self.notice = Some(suspect.hash); self.discard(suspect.hash);
+            if check.good_pages.len() > 1 {
+                check.good_pages.remove(0);
+                self.check = Some(check);
+                return Finding::Nothing;
+            }
+            self.notice = Some(suspect.hash);
+            self.discard(suspect.hash);
             self.check = Some(Check { is_blocked: true, ..check });
             return Finding::Blocked;
         }
@@ -215,7 +245,7 @@ mod tests {
             ("a b x x x ?b =x x x x x x x x ?b x x x", 0),
             ("x x x x x x x x x x x", 0),
             ("a b x x x ?x ?x! ?x! ?a c", 3),
-("a x e x x ?x ?a =x x", 0),
+            ("a x e x x ?x ?a =x x", 0),
             ("a x b x c x ?c =d e", 3),
             ("a x x x ?x! ?a b x x x ?x ?x!", 3),
         ] {

@@ -119,7 +119,8 @@ impl HostScheduler {
 
         if let Some(answer) = evidence.answer.filter(|answer| evidence.is_plain && !answer.is_refusal()) {
             // Under a login, many URLs with one answer may well be actions that are confirmed.
-let may_be_action = evidence.may_be_action || self.login.is_some() && doubts.notices.is_recent(answer);
+            let may_be_action =
+                evidence.may_be_action || self.login.is_some() && doubts.notices.is_recent(answer);
             host.state_changed |= doubts.notices.is_recent(answer);
             doubts.notices.on_page(url.as_str(), evidence.page.into(), answer, may_be_action);
             if is_last && ending.has_record && !may_be_action && doubts.notices.probe().is_some() {
@@ -129,8 +130,7 @@ let may_be_action = evidence.may_be_action || self.login.is_some() && doubts.not
         }
         if ending.has_record
             && !evidence.is_target
-            && let Some(conclusion) =
-                doubts.majority.on_page(url.as_str(), evidence.content, evidence.is_substitute, is_last)
+            && let Some(conclusion) = doubts.majority.on_page(url.as_str(), evidence, is_last)
         {
             host.state_changed = true;
             self.conclusions.push((host.lease.key.clone(), conclusion));

@@ -1,11 +1,14 @@
 //! Puts a probe in the place of a host's next request, so that it keeps the host's delay, and acts on its result.
 
+use std::sync::Arc;
+
 use url::Url;
 
 use super::{HostId, HostScheduler};
 use crate::{
     model::answer::Answer,
     politeness::{FetchResult, RejectionRules, Transition},
+    robots::RobotsVerdict,
     schedule::{
         doubts::{Probe, notice::Finding},
         host::Robots,
@@ -19,13 +22,18 @@ impl HostScheduler {
         self.rejection_rules = rules;
     }
 
+    pub(crate) fn robots(&self, id: HostId) -> Option<Arc<RobotsVerdict>> {
+        match &self.hosts.get(&id)?.robots {
+            Robots::Known(verdict) | Robots::Fetching(Some(verdict)) => Some(verdict.clone()),
+            Robots::Unknown | Robots::Fetching(None) => None,
+        }
+    }
+
     /// What to request instead of `next`, if anything.
     pub(crate) fn probe(&mut self, id: HostId, next: &Url, now: u64) -> Option<(Probe, Url)> {
         let host = self.hosts.get(&id).filter(|host| host.needs_probe())?;
-        let allowed = |url: &Url| match &host.robots {
-            Robots::Known(verdict) | Robots::Fetching(Some(verdict)) => verdict.allows(url),
-            Robots::Unknown | Robots::Fetching(None) => !self.limits.robots,
-        };
+        let robots = self.robots(id);
+        let allowed = |url: &Url| robots.as_ref().map_or(!self.limits.robots, |robots| robots.allows(url));
         let Some((probe, url)) =
             host.session.doubts.probe().filter(|_| !host.session.breaker.needs_probe(&self.rejection_rules))
         else {
@@ -85,11 +93,16 @@ impl HostScheduler {
             _ if doubts.probe().is_none_or(|(wanted, _)| wanted != probe) => {}
             Probe::GoodPage | Probe::Suspect => {
                 let has_failed = result == FetchResult::Failed || matches!(status, Some(403 | 429 | 500..));
-                transition = match doubts.notices.on_probe(answer, has_failed) {
-                    Finding::Nothing => None,
-                    Finding::Blocked => Some(breaker.on_notice(rules, now)),
-                    Finding::Unblocked => breaker.close(),
-                };
+                // A cookie check stops redirecting too, and returns to each of its pages by itself.
+                let may_be_cookie_check = probe == Probe::Suspect
+                    && doubts.notices.suspects_redirect()
+                    && !host.session.cookies.is_empty();
+                transition =
+                    match doubts.notices.on_probe(answer.filter(|_| !may_be_cookie_check), has_failed) {
+                        Finding::Nothing => None,
+                        Finding::Blocked => Some(breaker.on_notice(rules, now)),
+                        Finding::Unblocked => breaker.close(),
+                    };
                 host.leaving |= !doubts.notices.wrong.is_empty();
             }
             Probe::Anonymous | Probe::Session => doubts.session.on_probe(status),

@@ -68,12 +68,17 @@ impl HostScheduler {
         let Some(node) = self.node.filter(|_| self.may_refer(now)) else { return false };
         let (Some(host), Some(share)) = (self.hosts.get_mut(&id), &mut self.share) else { return false };
         // Any broad crawl has hosts that come and go, while the node reaches all others.
-let is_cut_off = self.silence >= FAILURES && host.answered || !self.has_response;
-let is_excused = symptom == Symptom::Unreachable && !is_cut_off;
-let earlier =
+        let is_cut_off = self.silence >= FAILURES && host.answered || !self.has_response;
+        let is_excused = symptom == Symptom::Unreachable && !is_cut_off;
+        let earlier =
             if symptom == Symptom::Filtered { std::mem::take(&mut self.filter.pages) } else { Vec::new() };
-        if !host.session.doubts.referrals.refer(Referral { node, symptom: symptom.into(), subject, earlier, is_excused })
-        {
+        if !host.session.doubts.referrals.refer(Referral {
+            node,
+            symptom: symptom.into(),
+            subject,
+            earlier,
+            is_excused,
+        }) {
             return false;
         }
         if symptom == Symptom::Filtered {
@@ -94,7 +99,10 @@ let earlier =
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let Some(referral) = host.session.doubts.referrals.refute() else { return };
         host.state_changed = true;
-        if !referral.is_excused { self.conclusions.push((host.lease.key.clone(), Conclusion::Blame(referral.node, referral.symptom()))); }
+        if !referral.is_excused {
+            self.conclusions
+                .push((host.lease.key.clone(), Conclusion::Blame(referral.node, referral.symptom())));
+        }
         if !referral.earlier.is_empty() {
             self.conclusions.push((host.lease.key.clone(), Conclusion::Repeat(referral.earlier)));
         }
@@ -108,7 +116,9 @@ let earlier =
     pub(super) fn review_reach(&mut self, id: HostId, result: FetchResult, now: u64) {
         let Some(host) = self.hosts.get_mut(&id).filter(|_| self.node.is_some()) else { return };
         if matches!(result, FetchResult::Response { .. }) {
-            host.session.doubts.referrals.on_response(); self.silence = 0; self.has_response = true;
+            host.session.doubts.referrals.on_response();
+            self.silence = 0;
+            self.has_response = true;
             if self.referred(id, Symptom::Unreachable).is_some() {
                 self.refute(id);
             }
@@ -116,10 +126,11 @@ let earlier =
         }
 
         self.silence = self.silence.saturating_add((result == FetchResult::Failed).into());
-let (failures, is_given_up) = (host.failures(), host.given_up(&self.limits, now).is_some());
+        let (failures, is_given_up) = (host.failures(), host.given_up(&self.limits, now).is_some());
         // A node with a low weight gives a host away at its first failure.
-let is_leaving = self.share.as_ref().is_some_and(Share::yields_hosts);
-let is_due = (is_leaving || failures >= self.max_failures()) && (result == FetchResult::Failed || is_given_up);
+        let is_leaving = self.share.as_ref().is_some_and(Share::yields_hosts);
+        let is_due =
+            (is_leaving || failures >= self.max_failures()) && (result == FetchResult::Failed || is_given_up);
         if is_due
             && self.refer(id, Symptom::Unreachable, 0, now)
             && is_given_up
@@ -176,7 +187,7 @@ let is_due = (is_leaving || failures >= self.max_failures()) && (result == Fetch
         ending: &Ending,
         now: u64,
     ) -> bool {
-        let Some(host) = self.hosts.get_mut(&id).filter(|_| evidence.is_get) else { return false };
+        let Some(host) = self.hosts.get_mut(&id).filter(|_| evidence.is_repeatable) else { return false };
         let failures = host.failures();
         let referrals = &mut host.session.doubts.referrals;
         let is_blanket = evidence.answer.is_some_and(|it| {

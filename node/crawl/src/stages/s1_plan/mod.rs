@@ -54,10 +54,14 @@ impl Plan<'_> {
         self.revisit.request.as_ref().unwrap_or(&PLAIN)
     }
 
+    /// Whether it is a GET that does not show the result of a POST.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.request().method.is_none() && self.request().after.is_empty()
+    }
+
     /// Whether a probe can make the same request.
     pub(crate) fn is_plain(&self) -> bool {
-        let request = self.request();
-        request.method.is_none() && request.headers.is_empty()
+        self.is_repeatable() && self.request().headers.is_empty()
     }
 
     /// The URL as it is requested.

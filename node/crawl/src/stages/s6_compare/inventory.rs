@@ -32,7 +32,7 @@ pub(crate) struct Found {
 
 /// See [`Place::series`].
 fn series(plan: &Plan<'_>) -> u64 {
-    if plan.request().method.is_some() {
+    if !plan.is_repeatable() {
         return short(plan.identity);
     }
     let mut hash = 0;
@@ -98,6 +98,8 @@ impl Found {
         contents.leads_on = !output.found.requests.is_empty() || !output.found.extraction.follow.is_empty();
         let has_further_pages = listed.is_some() && (contents.leads_on || !rules.rules.follow_only());
         contents.is_open |= has_further_pages && draft.skips.counts.contains_key(&SkipReason::Depth);
+        // Under `follow-only`, a skipped action is a request that a rule has wanted.
+        contents.is_open |= rules.rules.follow_only() && draft.skips.counts.contains_key(&SkipReason::Action);
         contents.is_open |= output.found.next_page.is_some() && links.leads_to.is_none();
         let new = links.messages.iter().filter_map(|link| link.fingerprint);
         contents.links = new.chain(links.known.iter().copied()).map(short).collect();
@@ -118,7 +120,7 @@ impl Found {
         let is_redirect = draft.page.redirect_to.is_some() && self.contents.rules.is_empty();
         match (end, draft.page.status) {
             (End::Refused(_), _) if plan.memory.body.is_none() => Coverage::Whole,
-            _ if draft.diagnostics.is_not_offered() => Coverage::Whole,
+            _ if draft.diagnostics.is_not_offered() && !is_redirect => Coverage::Whole,
             _ if self.is_partial || draft.diagnostics.hide_content() => Coverage::Partial,
             _ if draft.is_missing() => Coverage::Missing,
             _ if end.error().is_some() => Coverage::Partial,
@@ -157,7 +159,7 @@ impl Found {
         let is_sitemap = end.outcome() == UrlOutcome::Sitemap && coverage == Coverage::Whole;
         contents.leads_on |= is_sitemap;
         contents.is_disallowed = end.error() == Some(ErrorCode::NotRequested(NotRequested::Robots));
-        contents.is_post = plan.request().method.is_some();
+        contents.is_post = !plan.is_repeatable();
         contents.listing =
             self.listed.or(expected).map(|it| it.rule).or(contents.listing).or(is_sitemap.then(String::new));
         if coverage == Coverage::Diverted && paging.is_some_and(|it| it.is_past_end()) {

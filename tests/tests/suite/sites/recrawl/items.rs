@@ -67,7 +67,9 @@ fn change_by_selects_what_is_compared() {
 fn only_changes_writes_new_changed_and_gone_items_to_every_sink() {
     let (_site, mut job) = shop();
     job.flag("--only-changes").set("--sink", "csv");
-    (0..7).for_each(|_| drop(job.complete(DEADLINE)));
+    (0..6).for_each(|_| drop(job.complete(DEADLINE)));
+    assert_eq!(items(&job.out()).len(), 6, "a missing seed deletes nothing by itself");
+    job.flag("--accept-gone").complete(DEADLINE);
     let items = items(&job.out());
     let first_name =
         |item: &Value| &items.iter().find(|first| first["id"] == item["id"]).unwrap()["data"]["name"];
