@@ -25,6 +25,8 @@ GONE = ["c", "g"]
 # A round over the second edition. Each 304 needs a validator that the release has stored.
 BEFORE_THE_KILL = [("/", 200), ("/p/a", 304), ("/p/b", 200), ("/p/c", 404), ("/p/d", 304)]
 AFTER_THE_KILL = [("/p/e", 304), ("/p/f", 200), ("/p/g", 404), ("/p/h", 304), ("/p/i", 200)]
+# In a cluster, another node confirms the deletions.
+SECOND_READING = [("/", 200), ("/p/c", 404), ("/p/g", 404)]
 
 
 @pytest.fixture(autouse=True)
@@ -58,9 +60,9 @@ def assert_items_follow_the_shop(out, rule):
     assert sorted(item["key"]["sku"] for item in lines(out / "gone.jsonl") if item["rule"] == rule) == GONE
 
 
-def assert_two_rounds(out):
+def assert_two_rounds(out, repeated=()):
     first = [(URL, 200), *((f"{URL}p/{sku}", 200) for sku in FIRST_EDITION)]
-    second = [(URL + path[1:], status) for path, status in BEFORE_THE_KILL + AFTER_THE_KILL]
+    second = [(URL + path[1:], status) for path, status in [*BEFORE_THE_KILL, *AFTER_THE_KILL, *repeated]]
     assert sorted((page["url"], page["status"]) for page in lines(out / "pages.jsonl")) == sorted(first + second)
     for rule in ("offer", "product"):
         assert_items_follow_the_shop(out, rule)
@@ -114,8 +116,8 @@ def assert_job_continues(cluster, shop):
     assert shop.visits == []
     job = cluster.json("job", "refresh", "shop", "--wait", "--strict")
     assert "-02-29T05:30:00" in job["next_round_at"], "06:30 in Berlin, on the next leap day"
-    assert sorted(shop.visits) == BEFORE_THE_KILL + AFTER_THE_KILL
-    assert_two_rounds(cluster.export().out)
+    assert sorted(shop.visits) == sorted(BEFORE_THE_KILL + AFTER_THE_KILL + SECOND_READING)
+    assert_two_rounds(cluster.export().out, SECOND_READING)
     assert_two_good_copies(cluster)
 
 

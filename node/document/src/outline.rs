@@ -74,7 +74,7 @@ pub fn has_media(html: &str) -> bool {
     found
 }
 
-/// A hash of the wording of a page, without what differs each time in a notice: times, long ids, and the `path` that was
+/// A hash of the wording of a page, without what differs each time in a notice: times and long ids outside the title, and the `path` that was
 /// requested. `None` if too little is left to tell pages apart.
 pub fn wording(html: &str, path: &str) -> Option<u64> {
     const MIN_LEN: usize = 20;
@@ -82,13 +82,17 @@ pub fn wording(html: &str, path: &str) -> Option<u64> {
 
     let mut hash = 0;
     let mut len = 0;
+    let mut is_in_title = false;
     visible(html, |part| {
+        if let Part::Tag(tag) = part {
+            is_in_title = tag.eq_ignore_ascii_case("title");
+        }
         let Part::Text(text) = part else { return };
         for word in text.split(|c: char| c.is_ascii_whitespace() || c == '"').filter(|word| !word.is_empty())
         {
             // JSON may write letters as escapes.
-let has_digit = word.bytes().any(|byte| byte.is_ascii_digit()) && !word.contains("\\u");
-            let is_id = has_digit && (word.len() >= MIN_ID_LEN || word.contains(':'));
+            let has_digit = word.bytes().any(|byte| byte.is_ascii_digit()) && !word.contains("\\u");
+            let is_id = has_digit && !is_in_title && (word.len() >= MIN_ID_LEN || word.contains(':'));
             let is_echo = path.len() > 1 && word.len() >= path.len() && word.contains(path);
             if !is_id && !is_echo {
                 hash = xxh3_64_with_seed(word.as_bytes(), hash);

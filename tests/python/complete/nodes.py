@@ -31,9 +31,9 @@ TITLES = {"name": "page", "match": {"url": "/a/"}, "key": ["url"], "fields": {"u
 
 @pytest.mark.parametrize("lie", [None, Response(status=403), html("Accept the terms"), redirect("http://portal.example/")])
 def test_another_node_gets_the_pages_and_health_names_the_first(lie):
-    web = Web(12, lambda _: lie, "--rules", rule_file(TITLES))
+    web = Web(24, lambda _: lie, "--rules", rule_file(TITLES))
     web.cluster("job", "wait", "a", "--strict")
-    assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 60
+    assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 120
     problems = web.cluster.json("cluster", "health")["problems"]
     assert [(it["kind"], it["nodes"]) for it in problems] == [("fetch", [web.victim.id])]
 

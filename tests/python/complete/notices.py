@@ -46,7 +46,7 @@ def banning(count, during, notice):
 
 
 def wrong_pages(job):
-    latest = {record["url"]: record for record in job.records() if "/a/" in record["url"]}
+    latest = {record["url"]: record for record in job.records() if "/a/" in record["url"].partition("?")[0]}
     return [record for url, record in latest.items() if not record["title"] or not url.endswith(record["title"])]
 
 

@@ -192,7 +192,7 @@ def test_keys_rounds_sinks_and_archives_work_with_callbacks():
     assert extracted.count("Lamp") == 4
     del site.routes["/p0"]
     site.routes["/p1"] = html("<h1>Lamp 1</h1><b>9</b>")
-    run = dolomedes.crawl(site.url(), listing, refresh=True, **options)
+    run = dolomedes.crawl(site.url(), listing, refresh=True, accept_gone=True, **options)
     assert sorted((item.change, item.data) for item in run) == [("changed", {"name": "Lamp 1", "price": 9}), ("gone", {})]
     assert sorted(run.to_pandas()["price"]) == sorted(run.to_arrow()["price"].to_pylist()) == [2.5, 3.5, 9]
     site.routes["/"] = html("Maintenance")

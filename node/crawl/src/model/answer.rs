@@ -47,7 +47,9 @@ impl Answer {
             Some(xxh3_64(&rest[..memchr(b'<', rest)?]))
         });
         let hash = if body.len() <= MAX_READ_BYTES {
-            outline::wording(&String::from_utf8_lossy(body), path)
+            // The lossy conversion is several times slower.
+            let text = str::from_utf8(body).map_or_else(|_| String::from_utf8_lossy(body), Into::into);
+            outline::wording(&text, path)
         } else {
             title.map(|title| title ^ memchr_iter(b'<', body).count() as u64)
         };

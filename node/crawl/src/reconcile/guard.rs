@@ -14,6 +14,8 @@ pub(super) struct Absences {
     pub owners: HashSet<u64>,
     /// The items that only one of two readings has had.
     pub fleeting: u64,
+    /// Whether robots.txt has begun to disallow pages with items. A missing item may have moved to such a page.
+    pub has_disallowed: bool,
 }
 
 impl Absences {

@@ -108,6 +108,7 @@ pub(super) async fn run(
             census.shortfalls.add(1, shortfall);
             held.extend(census.counts.keys().cloned());
         }
+        None if absences.has_disallowed => held.extend(census.counts.keys().cloned()),
         None => *usual_repeats = repeated.max(*usual_repeats),
     }
 
@@ -284,6 +285,7 @@ impl Pass<'_> {
                         census.shortfalls.add(1, Kind::GoneUnconfirmed.at(&entry.row.url, cause));
                     }
                     Fate::Disallowed => {
+                        absences.has_disallowed = true;
                         let cause =
                             "robots.txt now disallows the page of an item, which keeps its old values";
                         census.shortfalls.add(1, Kind::Disallowed.at(&entry.row.url, cause));

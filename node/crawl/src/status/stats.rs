@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -53,6 +53,7 @@ pub struct Stats {
     rule_health: Mutex<Health>,
     usage: Mutex<Usage>,
     shells: AtomicU64,
+    has_warned_of_shell: AtomicBool,
     pub(crate) over_host_budget: AtomicU64,
 }
 
@@ -112,9 +113,14 @@ impl Stats {
         self.skips.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns whether it is the first.
-    pub(crate) fn count_shell(&self) -> bool {
-        self.shells.fetch_add(1, Relaxed) == 0
+    /// Returns their number so far.
+    pub(crate) fn count_shell(&self) -> u64 {
+        self.shells.fetch_add(1, Relaxed) + 1
+    }
+
+    /// True only once.
+    pub(crate) fn warns_of_shell(&self) -> bool {
+        !self.has_warned_of_shell.swap(true, Relaxed)
     }
 
     /// Pages that were not rendered, and have scripts but almost no text.

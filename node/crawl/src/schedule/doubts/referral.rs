@@ -23,9 +23,9 @@ pub(crate) struct Referral {
     /// Pages of other hosts whose records are wrong if the node is at fault.
     #[prost(message, repeated, tag = "4")]
     pub earlier: Vec<Fingerprint>,
-/// Whether the node loses the host without being reported.
-#[prost(bool, tag = "5")]
-pub is_excused: bool,
+    /// Whether the node loses the host without being reported.
+    #[prost(bool, tag = "5")]
+    pub is_excused: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -134,6 +134,10 @@ impl FilterWatch {
             super::push_bounded(&mut self.pages, page, 256);
         }
         self.sites.len() == FILTERED_SITES
+    }
+
+    pub(crate) fn is_known(&self, answer: u64) -> bool {
+        self.answer == answer && self.sites.len() == FILTERED_SITES
     }
 
     pub(crate) fn on_answer(&mut self, answer: u64) {

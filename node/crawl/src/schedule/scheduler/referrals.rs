@@ -129,8 +129,9 @@ impl HostScheduler {
         let (failures, is_given_up) = (host.failures(), host.given_up(&self.limits, now).is_some());
         // A node with a low weight gives a host away at its first failure.
         let is_leaving = self.share.as_ref().is_some_and(Share::yields_hosts);
-        let is_due =
-            (is_leaving || failures >= self.max_failures()) && (result == FetchResult::Failed || is_given_up);
+        let has_only_failed = !self.has_response && self.silence > 1;
+        let is_due = (is_leaving || has_only_failed || failures >= self.max_failures())
+            && (result == FetchResult::Failed || is_given_up);
         if is_due
             && self.refer(id, Symptom::Unreachable, 0, now)
             && is_given_up
@@ -161,7 +162,7 @@ impl HostScheduler {
             Some(_) => self.refute(id),
             None => {}
         }
-        if !is_blanket {
+        if !is_blanket && !self.filter.is_known(answer.hash) {
             self.filter.on_answer(answer.hash);
             return false;
         }

@@ -199,7 +199,10 @@ pub(crate) fn report_shell(
     draft.evidence.is_substitute = !has_results;
     let text_len = outline::body_text_len(&html);
     let is_dead_end = plan.work.task.is_seed() && record.links.found == 0;
-    if (text_len <= MAX_SHELL_TEXT || is_dead_end) && reporter.stats().count_shell() {
+    let count = if text_len <= MAX_SHELL_TEXT || is_dead_end { reporter.stats().count_shell() } else { 0 };
+    // Many sites have one or two such pages, for a search or for settings. The summary counts those.
+    let is_telling = plan.work.task.is_seed() || text_len <= MAX_EMPTY_TEXT || count > 2;
+    if count > 0 && is_telling && reporter.stats().warns_of_shell() {
         let text = format!(
             "{} has scripts but almost no text; if it needs JavaScript, use --render auto",
             record.url
