@@ -18,9 +18,11 @@ impl Omission {
     /// The name, the cause and the remedy.
     fn words(self) -> [&'static str; 3] {
         match self {
-            Self::Trap => {
-                ["traps", "links that seem to lead into a trap are skipped", "run the crawl again, or submit a new job, with --traps off"]
-            }
+            Self::Trap => [
+                "traps",
+                "links that seem to lead into a trap are skipped",
+                "run the crawl again, or submit a new job, with --traps off",
+            ],
             Self::Action => [
                 "actions",
                 "links that may change the site are skipped",

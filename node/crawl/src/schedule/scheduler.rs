@@ -147,9 +147,9 @@ pub struct HostScheduler {
     node: Option<u64>,
     /// Until this time, no other node is expected to take a referred host.
     alone_until: u64,
-/// Requests in a row without a response, over all hosts, and whether any has had one.
-silence: u32,
-has_response: bool,
+    /// Requests in a row without a response, over all hosts, and whether any has had one.
+    silence: u32,
+    has_response: bool,
     filter: FilterWatch,
     conclusions: Vec<(Bytes, Conclusion)>,
 }
@@ -194,7 +194,9 @@ impl HostScheduler {
             released_wait: None,
             login: None,
             node: None,
-            alone_until: 0, silence: 0, has_response: false,
+            alone_until: 0,
+            silence: 0,
+            has_response: false,
             filter: FilterWatch::default(),
             conclusions: Vec::new(),
             limits,
@@ -478,8 +480,9 @@ impl HostScheduler {
         }
         host.robots_bytes = verdict.heap_bytes();
         // A portal may redirect to a name that does not resolve.
-let is_cut_short = redirected && verdict.failures() > 0;
-host.robots = Robots::Known(verdict); self.review_reach(id, if is_cut_short { FetchResult::Failed } else { result }, now);
+        let is_cut_short = redirected && verdict.failures() > 0;
+        host.robots = Robots::Known(verdict);
+        self.review_reach(id, if is_cut_short { FetchResult::Failed } else { result }, now);
         self.reclassify(id, now);
         self.take_signal(id, signal, now);
         self.after_robots(id, now);

@@ -275,7 +275,11 @@ impl Detector {
         let known_data = page.data.map(|data| self.seen(host, data));
         let same_content = self.rules.max_same_content;
         let is_view = page.is_secondary && page.url.query().is_some();
-let duplicate = Allowance { sampled: if is_view { SECONDARY_SELECTION.sampled } else { same_content }, pattern: same_content, ..ECHO };
+        let duplicate = Allowance {
+            sampled: if is_view { SECONDARY_SELECTION.sampled } else { same_content },
+            pattern: same_content,
+            ..ECHO
+        };
         // New items count as new content, except where they may just repeat the date or path in the URL.
         let has_new_items = known_data == Some(false) && !self.is_suspicious(page.url);
         if !page.is_html {

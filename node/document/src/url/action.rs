@@ -96,12 +96,16 @@ pub fn pattern(url: &Url) -> String {
 /// What a link on the page with this path has in common with the same link on other pages, whatever its words.
 pub fn link_pattern(url: &Url, page_path: &str) -> String {
     let has_id = |text: &str| percent_encoding::percent_decode_str(text).any(|byte| byte.is_ascii_digit());
-// The object may have a name in place of a number.
-let own_name = page_path.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty() && !has_id(url.path()));
-let segments = url.path().split('/').map(|it| if has_id(it) || Some(it) == own_name { "*" } else { it });
-let path = Vec::from_iter(segments).join("/");
+    // The object may have a name in place of a number.
+    let own_name = page_path
+        .trim_end_matches('/')
+        .rsplit('/')
+        .next()
+        .filter(|name| !name.is_empty() && !has_id(url.path()));
+    let segments = url.path().split('/').map(|it| if has_id(it) || Some(it) == own_name { "*" } else { it });
+    let path = Vec::from_iter(segments).join("/");
 
-let mut query = Vec::new();
+    let mut query = Vec::new();
     for (name, value) in &Parts::of(url).query {
         let name = if is_random(name) { "*" } else { name };
         query.push(match &**value {
@@ -116,7 +120,9 @@ let mut query = Vec::new();
 }
 
 /// Whether a URL may do more than name something: by a query, or by a word behind an id.
-pub fn has_argument(url: &Url) -> bool { url.query().is_some() || Parts::of(url).is_after_id() }
+pub fn has_argument(url: &Url) -> bool {
+    url.query().is_some() || Parts::of(url).is_after_id()
+}
 
 fn with_query(start: String, query: Vec<String>) -> String {
     if query.is_empty() { start } else { format!("{start}?{}", query.join("&")) }

@@ -31,7 +31,12 @@ impl Run {
             return self.report_breaker(change, now);
         }
         if !work.is_deferred {
-            self.update_breaker(host, (evidence.is_plain && !evidence.may_be_action).then_some(url), result, now);
+            self.update_breaker(
+                host,
+                (evidence.is_plain && !evidence.may_be_action).then_some(url),
+                result,
+                now,
+            );
         }
 
         let ending = Ending {

@@ -30,7 +30,8 @@ impl Stages {
         }
         draft.page.outcome = end.outcome().as_str().into();
         draft.page.error = end.error().map(ErrorCode::text);
-        self.review_end(plan, end, draft); draft.evidence.may_be_action = self.may_be_action(plan, &links, draft);
+        self.review_end(plan, end, draft);
+        draft.evidence.may_be_action = self.may_be_action(plan, &links, draft);
 
         let room = response.as_ref().and_then(|response| response.room.clone());
         let mut extras = Box::<Extras>::default();

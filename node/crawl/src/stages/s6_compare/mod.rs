@@ -76,9 +76,12 @@ impl Comparer {
     }
 
     pub(crate) fn marks_changes(&self, plan: &Plan<'_>) -> bool {
-        self.is_recrawl(plan) || plan.is_repeat() }
+        self.is_recrawl(plan) || plan.is_repeat()
+    }
 
-fn is_recrawl(&self, plan: &Plan<'_>) -> bool { self.recrawls || plan.round() > 0 || plan.revisit.legacy.is_some() }
+    fn is_recrawl(&self, plan: &Plan<'_>) -> bool {
+        self.recrawls || plan.round() > 0 || plan.revisit.legacy.is_some()
+    }
 
     /// What the extraction compares the page's items with.
     pub(crate) fn comparison(&self, plan: &Plan<'_>) -> Comparison {

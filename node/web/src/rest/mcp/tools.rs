@@ -294,7 +294,18 @@ async fn status(call: Call, Status { job, wait_seconds }: Status) -> Result<Valu
         shown["error"] = "the job has got no page; `why` explains a start URL".into();
         shown["complete"] = false.into();
     }
-    let kept = ["name", "state", "counts", "budget_reached", "complete", "shortfalls", "not_followed", "not_offered", "waiting", "error"];
+    let kept = [
+        "name",
+        "state",
+        "counts",
+        "budget_reached",
+        "complete",
+        "shortfalls",
+        "not_followed",
+        "not_offered",
+        "waiting",
+        "error",
+    ];
     Ok(kept.into_iter().map(|key| (key.to_owned(), shown[key].take())).collect())
 }
 
