@@ -125,6 +125,12 @@ impl<'a> HostState<'a> {
             // robots.txt can be fetched again; cookies cannot.
             return Self::encode(None, pace, rejected_workers, run, session);
         }
+        if note.len() > KEY_STATE_BYTES && session.doubts.notices != Default::default() {
+            // Their URLs can be long, and the next pages raise the same suspicion again.
+            let mut smaller = session.clone();
+            smaller.doubts.notices = Default::default();
+            return Self::encode(None, pace, rejected_workers, run, &smaller);
+        }
         note
     }
 
