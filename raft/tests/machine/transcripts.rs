@@ -344,6 +344,16 @@ impl Scenario {
                 };
                 Extension::SetPlacement(set).to_command(3).unwrap()
             }
+            "repeat" => {
+                let repeat = dolomedes_raft::command::repeat::Repeat {
+                    queue: self.queue(words.next()),
+                    messages: Vec::from_iter(
+                        words.option("message").map(|it| it.parse::<u128>().unwrap().into()),
+                    ),
+                    links_of_kind: words.option("kind").map(str::to_owned),
+                };
+                Extension::Repeat(repeat).to_command(5).unwrap()
+            }
             "rounds" => {
                 let set = SetRounds {
                     queue: self.queue(words.next()),

@@ -85,6 +85,7 @@ pub(super) struct Page {
     pub repeats: u32,
     pub lacks_ids: bool,
     pub is_listing: bool,
+    pub has_items: bool,
     pub is_post: bool,
     pub is_disallowed: bool,
     /// Visits in a row with its latest result.
@@ -229,6 +230,7 @@ impl Census {
             repeats: 0,
             lacks_ids: false,
             is_listing: false,
+            has_items: false,
             is_post: false,
             is_disallowed: false,
             streak: 0,
@@ -254,6 +256,7 @@ impl Census {
         page.losses = (history.losses != Losses::default()).then(|| Box::new(history.losses));
         page.repeats = history.repeats;
         page.lacks_ids = latest.lacks_ids;
+        page.has_items = latest.rules.iter().any(|rule| rule.items > 0);
         page.is_post = latest.is_post;
         page.is_disallowed = latest.is_disallowed;
         page.streak = history.streak;

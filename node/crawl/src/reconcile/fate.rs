@@ -110,10 +110,12 @@ impl Judge<'_> {
                     Fate::Settled(None)
                 }
                 Some(State::NotFound) if !census.has_live_seed && !self.accepts_gone => Fate::StillLinked,
-                Some(State::NotFound | State::Read) if owner.is_some_and(|page| !page.is_listing) => {
+                Some(State::NotFound | State::Read)
+                    if owner.is_some_and(|page| !page.is_listing || page.has_items) =>
+                {
                     Fate::Vanished
                 }
-                _ if !census.has_chains && owner.is_none_or(|page| !page.is_listing) => Fate::Vanished,
+                state if !census.has_chains && state != Some(State::NotFound) => Fate::Vanished,
                 _ => census.doubts.listing.as_deref().map_or(Fate::Vanished, Fate::Unconfirmed),
             };
         }

@@ -289,10 +289,14 @@ fn check(seed: u64) {
         );
         let (refreshed, known) = (digests(added), pages_by_changes(&all));
         let (mut known_items, fresh_items) = (items_by_changes(&job), items_by_changes(&fresh_job));
+        if shortfalls.contains("gone_unconfirmed") {
+            // The run says that it keeps the items of a listing that is still linked, but answers 404.
+            known_items.retain(|url, _| !world.is_missing(url));
+        }
         if shortfalls.contains("gone_held") {
-            // Over half of the items have vanished, and the run says that it keeps them. Those of a 404 must still go.
+            // Over half of the items have vanished, and the run says that it keeps them.
             known_items.retain(|url, items| {
-                if !world.reloads_forever(url) && !world.is_missing(url) {
+                if !world.reloads_forever(url) {
                     items.retain(|id, _| fresh_items.get(url).is_some_and(|fresh| fresh.contains_key(id)));
                 }
                 !items.is_empty()
