@@ -14,13 +14,13 @@ from render.harness import Crawl
 
 
 def datasette():
-    database, rows = temporary_directory() / "farm.db", range(1, 3_001)
+    database, rows = temporary_directory() / "weather.db", range(1, 3_001)
     with closing(sqlite3.connect(database)) as connection, connection:
         connection.execute("CREATE TABLE rain (id INTEGER PRIMARY KEY, mm REAL)")
         connection.executemany("INSERT INTO rain VALUES (?, ?)", [(row, row * 37 % 1_009 / 10) for row in rows])
     server = Child(Path.home() / ".cache/dolomedes-datasette/bin/datasette", database, "--port", 0)
     home = server.wait_for("Datasette", lambda: re.search(r"http://127\.0\.0\.1:\d+", server.stderr))[0]
-    return home, {f"{home}/farm/rain/{row}" for row in rows}
+    return home, {f"{home}/weather/rain/{row}" for row in rows}
 
 
 def apache():
