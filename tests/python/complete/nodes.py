@@ -50,3 +50,22 @@ def test_what_only_one_node_misses_is_not_deleted():
     web.lie = lambda it: {"/": front(4), "/a/4": NOT_FOUND}.get(it.path) or truth(it)
     web.cluster("job", "refresh", "a", "--wait", "--strict")
     assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 20
+
+
+def test_an_item_is_not_deleted_if_it_moves_to_a_page_that_one_node_misses():
+    cluster, first, place = Cluster(2), [], ["/a/4"]
+
+    def answer(request):
+        if request.path == "/":
+            return html("".join(f"<a href={path}>Article</a>" for path in ["/a/0", "/a/1", "/a/2", "/a/3", *place]))
+        if request.path == "/a/moved":
+            first.append(next(node for node in cluster.nodes if node.has_sent(request)))
+        if request.path in place and (not first or first[-1] is not first[0]):
+            return html("<title>Wanderer</title>")
+        return NOT_FOUND if request.path in ("/a/4", "/a/moved") else truth(request)
+
+    cluster("job", "submit", "--name", "a", "--seed", Site(default=answer).url(), *LOCAL, "--delay", "0", "--rules", rule_file({**TITLES, "key": ["title"]}))
+    cluster("job", "wait", "a", "--strict")
+    place[0] = "/a/moved"
+    cluster("job", "refresh", "a", "--wait")
+    assert "Wanderer" in cluster("job", "items", "a").stdout
