@@ -87,6 +87,8 @@ def view_as_reader(browser: Browser, title: str) -> None:
     browser.expect(".top", "3 nodes healthy")
     browser.review("cluster")
     browser.click("a[href='#/jobs/shop']")
+    browser.expect(card("Verdict"), "None yet")
+    browser.click("a[href='#/jobs/shop/activity']")
     for name, text in [
         ("Recent pages", title),
         ("Recent items", title),

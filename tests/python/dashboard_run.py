@@ -14,6 +14,7 @@ from selenium.common import exceptions
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
+from selenium.webdriver.support.select import Select
 
 from dashboard import Browser, card
 from kit import Node, Response, Site, cleanup, html, links, temporary_directory
@@ -74,6 +75,9 @@ class User(Browser):
         keys = [Keys.CONTROL, "a", Keys.NULL, Keys.DELETE, text]
         self.use((By.NAME, name), lambda element: element.send_keys(*keys))
 
+    def choose(self, name: str, label: str) -> None:
+        self.use((By.NAME, name), lambda element: Select(element).select_by_visible_text(label))
+
     def value(self, name: str) -> str:
         return self.execute_script("return document.getElementsByName(arguments[0])[0]?.value", name)
 
@@ -122,7 +126,7 @@ def from_url_to_items(user: User, site: str) -> None:
     user.review("rounds")
     user.open_tab("Settings", "Repeat")
     user.follow("Clone")
-    user.enter("schedule", "@daily")
+    user.choose("repeat", "Every day")
     assert (user.value("job"), user.value("max-pages")) == ("desks-copy", "5") and "price" in user.value("rules")
     user.press("start")
     user.expect(".title", "desks-copy")
@@ -153,13 +157,14 @@ def start_job(user: User, site: str) -> None:
     user.expect(".preview table", PRODUCTS["/product/1"][0])
     user.enter("delay", "soon")
     user.press("start")
-    user.expect("form > .stack > .bad", "delay")
+    user.expect("form > .stack > .bad", "Delay per host: soon")
     user.await_polls()
     assert user.value("rules") == RULES and user.switch_to.active_element.get_attribute("name") == "start"
     user.review("new-job")
     user.enter("delay", "")
     user.press("start")
     user.expect(".title .badge", "finished")
+    user.open_tab("Activity", "Errors by cause")
     user.review("activity")
 
 
@@ -209,12 +214,12 @@ def publish_rules(user: User, site: str) -> None:
 
 
 def edit_job(user: User) -> None:
-    user.open_tab("Settings", "Limits")
+    user.open_tab("Settings", "Limits and schedule")
     assert user.value("max-pages") == "500"
     user.enter("max-pages", "")
     user.enter("delay", "2s")
     user.press("save")
-    user.expect(f"{card('Limits')} .good", "Saved")
+    user.expect(f"{card('Limits and schedule')} .good", "Saved")
     user.refresh()
     user.wait("the new limits", lambda: (user.value("delay"), user.value("max-pages")) == ("2s", ""))
     user.review("settings")
@@ -233,7 +238,7 @@ def download_items(user: User, site: str, downloads: Path) -> None:
 
 
 def delete_job(user: User) -> None:
-    user.open_tab("Settings", "Limits")
+    user.open_tab("Settings", "Limits and schedule")
     user.press("delete")
     user.review("delete")
     user.press("close")

@@ -36,7 +36,9 @@ const ASSETS: &[(&str, &str)] = assets! {
     "run/api.js" "run/causes.js" "run/controls.js" "run/create.js" "run/download.js" "run/editor.js"
     "run/home.js" "run/jobs.js" "run/items.js" "run/options.js" "run/record.js" "run/results.js"
     "run/rounds.js" "run/route.js" "run/rules.js" "run/settings.js" "run/style.css" "run/views.js"
-    "run/why.js"
+    "run/why.js" "run/exclusions.js" "run/refusals.js" "run/schedule.js"
+    "result/changes.js" "result/current.js" "result/shortfalls.js" "result/snapshot.js" "result/summary.js"
+    "result/view.js"
 };
 const HEADERS: [(&str, &str); 6] = [
     (

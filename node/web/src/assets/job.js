@@ -2,10 +2,11 @@
 
 import { chart } from "./chart.js";
 import { h } from "./dom.js";
+import { shortfallTable } from "./result/shortfalls.js";
 import { errorLink } from "./run/causes.js";
 import {
-  UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, duration, finished, percent, plural,
-  progress, roughDuration, sentence, stateBadge, table,
+  UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, dateTime, duration, finished, percent,
+  plural, progress, roughDuration, stateBadge, table,
 } from "./widgets.js";
 
 const CHARTS = [
@@ -68,6 +69,7 @@ function items(job) {
   return card("Recent items", table(job.items, [
     ["Rule", (item) => badge("violet", item.rule)],
     ["Item", (item) => [h("div.fields", Object.entries(item.fields).map(field)), clipped(item.url, "sub")], "grow"],
+    ["Fetched", (item) => dateTime(item.at_ms), "num"],
   ], "No recent items. Only a job with rules has any"));
 }
 
@@ -87,11 +89,7 @@ function deadLetters(job, button, hasLinks) {
 }
 
 const shortfalls = (job) =>
-  card("Missing from the result", table(job.shortfalls, [
-    ["Count", (it) => count(it.count), "num"],
-    ["Kind", (it) => it.kind, "wide"],
-    ["Example and remedy", (it) => [h("div", sentence(`${it.cause}; ${it.remedy}`)), clipped(it.url, "sub")], "grow.wrap"],
-  ]), job.complete === false && badge("warn", "incomplete"));
+  card("Missing from the result", shortfallTable(job.shortfalls), job.complete === false && badge("warn", "incomplete"));
 
 const sinks = (job) =>
   card("Sinks", table(job.sinks, [
@@ -131,12 +129,17 @@ function log(job) {
 /** `locked` is the reason why no action is possible now, if there is one. `slot` is for a tab other than Activity. */
 export function jobPage(job, { pointer, locked, tabs, slot }) {
   const button = (action, label) => h("button", { "data-action": action, disabled: !!locked, title: locked }, label);
-  if (slot) return [heading(job, button), tabs, slot];
+  // Always an element, because a slot that changes its position is built again and loses its input.
+  const problems = h(
+    "div.stack",
+    job.problems.length > 0 && card("Problems", table(job.problems, [["Problem", (problem) => problem.text, "grow.wrap"]])),
+  );
+  if (slot) return [heading(job, button), tabs, problems, slot];
   const current = { ...job.current, backlog: backlog(job.counts) };
   return [
     heading(job, button),
     tabs,
-    job.problems.length > 0 && card("Problems", table(job.problems, [["Problem", (problem) => problem.text, "grow.wrap"]])),
+    problems,
     job.shortfalls.length > 0 && shortfalls(job),
     h("div.grid.four", CHARTS.map((spec) => chart(spec, job.series, current, pointer))),
     h("div.grid.three", errors(job, !!tabs), slowHosts(job), blockedHosts(job)),

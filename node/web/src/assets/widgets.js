@@ -8,6 +8,9 @@ export const compact = new Intl.NumberFormat("en", { notation: "compact", maximu
 // Rounded down, so that a few failures never show as 100%.
 export const percent = (ratio) => `${Math.floor(ratio * 1000 + 1e-6) / 10}%`;
 export const clock = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" }).format;
+const DATE_TIME = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short" });
+/** `time` is RFC 3339 text or milliseconds since the epoch. */
+export const dateTime = (time) => DATE_TIME.format(new Date(time));
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 export const backlog = (counts) => counts.ready + counts.delayed + counts.leased;
 

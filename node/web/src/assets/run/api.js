@@ -43,6 +43,24 @@ export const request = async (method, path, body) => (await send(method, path, {
 
 export const readBlob = async (path) => (await send("GET", path)).blob().catch(interrupted);
 
+/** Reads NDJSON until it ends or exceeds `maxBytes`: {lines, isPartial}. */
+export async function readLines(path, maxBytes, signal) {
+  const reader = (await send("GET", path, { signal })).body.getReader();
+  const decoder = new TextDecoder();
+  const lines = [];
+  let [unfinished, size] = ["", 0];
+  while (size <= maxBytes) {
+    const { done, value } = await reader.read().catch(interrupted);
+    if (done) return { lines, isPartial: false };
+    size += value.length;
+    const texts = (unfinished + decoder.decode(value, { stream: true })).split("\n");
+    unfinished = texts.pop();
+    for (const text of texts) lines.push(parse(text));
+  }
+  await reader.cancel();
+  return { lines, isPartial: true };
+}
+
 /** Reads an NDJSON stream to its end: {rows, cursor, more, complete, problems}. */
 export async function readStream(path, signal) {
   const text = await (await send("GET", path, { signal })).text().catch(interrupted);

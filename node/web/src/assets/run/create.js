@@ -5,11 +5,14 @@ import { card } from "../widgets.js";
 import { jobPath, request } from "./api.js";
 import { attempt, button, field, input, notice, textarea } from "./controls.js";
 import { rulesEditor } from "./editor.js";
+import { exclusionFields, readExclusions } from "./exclusions.js";
 import { lines, optionField, readOption } from "./options.js";
+import { withFieldErrors } from "./refusals.js";
 import { jobLink } from "./route.js";
 import { readRules } from "./rules.js";
+import { readSchedule, scheduleFields } from "./schedule.js";
 
-const OPTIONS = ["max-pages", "max-depth", "scope", "delay", "render", "schedule", "timezone"];
+const OPTIONS = ["max-pages", "max-depth", "scope", "delay", "render"];
 const NAME_HINT = "Letters, digits, dots, dashes and underscores";
 
 /** The values to start from. `kept` are the options of a cloned job that the form does not show. */
@@ -21,16 +24,16 @@ async function template({ from, seed }) {
   for (const [name, value] of Object.entries(options ?? {})) {
     // A copy must not write into the tables of its original.
     if (name === "sink" || JSON.stringify(value).includes("REDACTED")) lost.push(name);
-    else if (![...OPTIONS, "rules-text"].includes(name)) kept[name] = value;
+    else if (![...OPTIONS, "schedule", "timezone", "exclude", "rules-text"].includes(name)) kept[name] = value;
   }
   return { name: `${from.slice(0, 59)}-copy`, seeds, options: options ?? {}, rules: rules?.text, kept, lost };
 }
 
 function submission(form, kept) {
   const { seeds, markdown, rules } = form.elements;
-  const options = Object.fromEntries(
-    OPTIONS.map((name) => [name, readOption(form, name)]).filter(([, value]) => value !== null),
-  );
+  const entered = [...OPTIONS.map((name) => [name, readOption(form, name)]), ...Object.entries(readSchedule(form))];
+  const options = Object.fromEntries(entered.filter(([, value]) => value !== null));
+  options.exclude = readExclusions(form);
   const { content, "main-content": isMain, ...others } = kept;
   if (markdown.checked) Object.assign(options, { content: "markdown", "main-content": content !== "markdown" || !!isMain });
   else if (content !== "markdown") Object.assign(options, { content, "main-content": isMain });
@@ -54,6 +57,8 @@ export async function createView({ locked, refresh, filters }) {
       h("div.grid.two", field("Name", name, NAME_HINT), field("Seeds", seeds, "One URL per line")),
       h("div.options", OPTIONS.map((option) => optionField(option, given.options[option]))),
       h("label.inline", input("markdown", { type: "checkbox", checked: given.options.content === "markdown" }), "Keep each page's main content as Markdown"),
+      scheduleFields(given.options),
+      exclusionFields("Exclude URLs", given.options.exclude),
     )),
     card("Rules", h("div.body", rulesEditor({ text: given.rules, locked, defaults })), h("small", "Optional, but cannot be added later")),
     output,
@@ -61,7 +66,7 @@ export async function createView({ locked, refresh, filters }) {
   );
   form.addEventListener("submit", () =>
     attempt(start, output, async () => {
-      const job = await request("PUT", jobPath(name.value), submission(form, given.kept));
+      const job = await withFieldErrors(form, request("PUT", jobPath(name.value), submission(form, given.kept)));
       if (form.isConnected) location.hash = jobLink(job.name);
       refresh();
     }),

@@ -2,23 +2,28 @@
 
 import { h } from "../dom.js";
 import { jobPath, query, readBlob } from "./api.js";
-import { attempt, button, select } from "./controls.js";
+import { attempt, button } from "./controls.js";
 
 const FORMATS = { csv: "CSV", jsonl: "JSONL", parquet: "Parquet" };
 const BLOB_TTL_MS = 60000;
 
-/** Downloads all rows that match `filters()`. Errors go to `output`. */
-export function downloadButtons(job, kind, filters, output) {
-  const versions = select("versions", [["", "All versions"], ["current", "Current items"]], "");
-  versions.ariaLabel = "Which items to download";
+/** `path(format)` gives the request, and `name` is the file's name without its extension. */
+function formatButtons(name, path, output) {
   async function download(format) {
-    const path = versions.value ? `/current${query({ format, ...filters() })}` : `/download${query({ kind, format, ...filters() })}`;
-    const href = URL.createObjectURL(await readBlob(jobPath(job, path)));
-    h("a", { href, download: `${job}-${versions.value || kind}.${format}` }).click();
+    const href = URL.createObjectURL(await readBlob(path(format)));
+    h("a", { href, download: `${name}.${format}` }).click();
     setTimeout(() => URL.revokeObjectURL(href), BLOB_TTL_MS);
   }
   const buttons = Object.entries(FORMATS).map(([format, label]) =>
     button(format, `↓ ${label}`, { onClick: (control) => attempt(control, output, () => download(format)) }),
   );
-  return h("div.inline", { role: "group", "aria-label": "Download" }, h("small.wide", "Download"), kind === "items" ? [versions] : [], buttons);
+  return h("div.inline", { role: "group", "aria-label": "Download" }, h("small.wide", "Download"), buttons);
 }
+
+/** Downloads the rows of all rounds that match `filters()`. Errors go to `output`. */
+export const downloadButtons = (job, kind, filters, output) =>
+  formatButtons(`${job}-${kind}`, (format) => jobPath(job, `/download${query({ kind, format, ...filters() })}`), output);
+
+/** Downloads the current items that match `filters()`. Errors go to `output`. */
+export const currentDownloads = (job, filters, output) =>
+  formatButtons(`${job}-current`, (format) => jobPath(job, `/current${query({ format, ...filters() })}`), output);

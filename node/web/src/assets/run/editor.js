@@ -22,7 +22,7 @@ function outcome({ metadata, warning }) {
   return [
     warning && notice("warn", warning),
     h("p.sub.wrap", `${plural(items.length, "item")} on ${metadata.url}`, cut),
-    itemTable(items.slice(0, MAX_PREVIEW_ITEMS), "No rule matches this page, or its selectors find nothing"),
+    itemTable(items.slice(0, MAX_PREVIEW_ITEMS), "No rule matches this page, or its selectors find nothing", { isStored: false }),
   ];
 }
 

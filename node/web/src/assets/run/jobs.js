@@ -1,7 +1,7 @@
 // The list of jobs on the home page, which can be searched, and from which several can be deleted.
 
 import { h } from "../dom.js";
-import { UNKNOWN, badge, card, clipped, count, empty, finished, percent, plural, progress, stateBadge, table } from "../widgets.js";
+import { UNKNOWN, badge, card, clipped, count, dateTime, empty, finished, percent, plural, progress, stateBadge, table } from "../widgets.js";
 import { jobPath, request } from "./api.js";
 import { errorLink } from "./causes.js";
 import { attempt, button, input, openDialog } from "./controls.js";
@@ -9,7 +9,6 @@ import { attempt, button, input, openDialog } from "./controls.js";
 const STATE_ORDER = ["failed", "running", "paused", "finished", "cancelled"];
 const MAX_ROWS = 100;
 const TIMES_MS = 4000;
-const day = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short" }).format;
 
 const list = { search: "", selected: new Set(), shown: [], times: new Map(), verdicts: new Map(), readAt: 0 };
 
@@ -45,8 +44,8 @@ function verdict(job) {
 function dates({ name }) {
   const { started_at, created_at, ended_at, next_round_at } = list.times.get(name) ?? {};
   const start = started_at ?? created_at;
-  const later = next_round_at ? `next ${day(new Date(next_round_at))}` : ended_at && `ended ${day(new Date(ended_at))}`;
-  return [start ? day(new Date(start)) : UNKNOWN, later && h("div.sub", later)];
+  const later = next_round_at ? `next ${dateTime(next_round_at)}` : ended_at && `ended ${dateTime(ended_at)}`;
+  return [start ? dateTime(start) : UNKNOWN, later && h("div.sub", later)];
 }
 
 function rows(jobs, isReadOnly) {

@@ -17,8 +17,6 @@ const OPTIONS = {
     hint: "Such as 500ms or 2s",
     show: (ms) => (ms % 1000 ? `${ms}ms` : `${ms / 1000}s`),
   },
-  schedule: { label: "Schedule", attributes: { placeholder: "Once" }, hint: "Such as @daily or 30 6 * * MON" },
-  timezone: { label: "Its time zone", attributes: { placeholder: "UTC" }, hint: "Such as Europe/Berlin" },
   scope: {
     label: "Scope",
     choices: [["", "Same host"], ["prefix", "Same directory"], ["domain", "Same domain"], ["any", "Any host"]],

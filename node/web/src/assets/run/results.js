@@ -6,7 +6,7 @@ import { jobPath, query, readStream } from "./api.js";
 import { pageFilter } from "./causes.js";
 import { button, field, fill, input, notice, select } from "./controls.js";
 import { downloadButtons } from "./download.js";
-import { itemTable } from "./items.js";
+import { FETCHED, changeBadge, itemTable } from "./items.js";
 import { openItem, openPage } from "./record.js";
 import { jobLink } from "./route.js";
 import { readRules } from "./rules.js";
@@ -21,6 +21,7 @@ function pageTable(pages, whenEmpty, open) {
   return table(pages, [
     ["Status", (page) => badge(tone(page), page.status ?? "none")],
     ["Page", (page) => [opener(label(page), () => open(page)), clipped(page.url, "sub")], "grow"],
+    [...FETCHED, "wide"],
     ["Type", (page) => page.content_type ?? UNKNOWN, "wide"],
     ["Depth", (page) => page.depth, "num.wide"],
     ["Size", (page) => (page.status ? bytes(page.bytes_decoded) : UNKNOWN), "num.wide"],
@@ -39,7 +40,7 @@ async function readRows(path, { accepts = () => true, filters }, cursor, signal)
 }
 
 /** `plan` turns the form's values into {filters, accepts, hint}. */
-function resultsCard({ job: { name } }, { kind, title, noun, controls, render, plan = (filters) => ({ filters }) }) {
+function resultsCard({ job: { name } }, { kind, title, noun, controls, render, plan }) {
   const [failure, messages, list, footer] = [h("div.stack"), h("div.stack"), h("div.results", empty("Loading…")), h("div.footer")];
   const form = h("form.body", { role: "search" }, h("div.row", controls, button("search", "Search")), failure, messages);
   const filters = () => Object.fromEntries([...new FormData(form)].map(([key, value]) => [key, value.trim()]));
@@ -128,7 +129,8 @@ export async function itemsView(context) {
       field("Rule", select("rule", [["", "All rules"], ...choices(rules.names, filters.rule)], filters.rule)),
       field("Error", select("error", [["", "All items"], ["any", "Any error"]], filters.error)),
     ],
-    render: (items, whenEmpty) => itemTable(items, whenEmpty, ["Page", source, "grow.source"]),
+    plan: (filters) => ({ filters, hint: "These are the items of all runs. The Result tab has only the current ones." }),
+    render: (items, whenEmpty) => itemTable(items, whenEmpty, { more: [["Change", changeBadge], ["Page", source, "grow.source"]] }),
   });
   return view;
 }

@@ -2,17 +2,16 @@
 
 import { chart } from "../chart.js";
 import { h } from "../dom.js";
-import { card, count, empty, percent, plural } from "../widgets.js";
+import { card, count, dateTime, empty, percent, plural } from "../widgets.js";
 import { jobPath, request } from "./api.js";
 
 const MAX_FIELDS = 40;
-const time = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short" }).format;
 
 function ruleCharts(name, rounds) {
   const own = rounds.filter(({ rules }) => Object.hasOwn(rules, name));
   const draw = (settings, read) => {
     const series = own.map(({ at_ms, rules }) => ({ at_ms, value: read(rules[name]) }));
-    return chart({ key: "value", period: "latest round", time, ...settings }, series, series.at(-1), null);
+    return chart({ key: "value", period: "latest round", time: dateTime, ...settings }, series, series.at(-1), null);
   };
   const charts = [draw({ title: `Items of ${name}`, tone: "violet", format: count }, ({ items }) => items)];
   for (const field of Object.keys(own.at(-1).rules[name].filled).slice(0, MAX_FIELDS)) {

@@ -3,41 +3,50 @@
 import { h } from "../dom.js";
 import { card } from "../widgets.js";
 import { jobPath, request } from "./api.js";
-import { attempt, button, field, fill, notice, openDialog, textarea } from "./controls.js";
-import { lines, optionField, readOption, showOption } from "./options.js";
+import { attempt, button, fill, notice, openDialog } from "./controls.js";
+import { exclusionFields, readExclusions } from "./exclusions.js";
+import { optionField, readOption, showOption } from "./options.js";
+import { withFieldErrors } from "./refusals.js";
 import { createLink } from "./route.js";
 import { drafts } from "./rules.js";
+import { readSchedule, scheduleFields } from "./schedule.js";
 
-const OPTIONS = ["max-pages", "max-bytes", "delay", "per-host", "concurrency", "schedule", "timezone"];
+const OPTIONS = ["max-pages", "max-bytes", "delay", "per-host", "concurrency"];
 
 function editCard(job, { locked, refresh }) {
   let options = job.options ?? {};
   const [inputs, output] = [h("fieldset.stack", { disabled: !!locked }), h("div.stack")];
   const save = button("save", "Save", { style: "primary", locked });
   const form = h("form.body", inputs, output, h("div.row", save));
-  const show = () =>
+  let shownSchedule;
+  function show() {
     fill(
       inputs,
       h("div.options", OPTIONS.map((name) => optionField(name, options[name]))),
-      field("Exclude more URLs", textarea("exclude", { rows: 2 }), "One regular expression per line. They cannot be removed."),
+      scheduleFields(options),
+      exclusionFields("Exclude more URLs"),
       options.exclude?.length > 0 && h("p.sub.wrap", "Excluded:", options.exclude.map((pattern) => [" ", h("code", pattern)])),
     );
+    shownSchedule = JSON.stringify(readSchedule(form));
+  }
   form.addEventListener("submit", () =>
     attempt(save, output, async () => {
       // Only what was edited, so that another operator's changes stay.
       const edited = OPTIONS.filter((name) => form.elements[name].value.trim() !== showOption(name, options[name]));
       const changes = Object.fromEntries(edited.map((name) => [name, readOption(form, name)]));
-      const exclude = lines(form.elements.exclude.value);
+      const schedule = readSchedule(form);
+      if (JSON.stringify(schedule) !== shownSchedule) Object.assign(changes, schedule);
+      const exclude = readExclusions(form);
       if (exclude.length > 0) changes.exclude = exclude;
       if (Object.keys(changes).length === 0) return notice("warn", "nothing was changed");
-      ({ options } = await request("PATCH", jobPath(job.name), { options: changes }));
+      ({ options } = await withFieldErrors(form, request("PATCH", jobPath(job.name), { options: changes })));
       show();
       refresh();
       return notice("good", "saved");
     }),
   );
   show();
-  return card("Limits", form);
+  return card("Limits and schedule", form);
 }
 
 function repeatCard({ name, state }, { locked, refresh }) {

@@ -1,6 +1,7 @@
 // The tabs of a job, and the views that hold input. Such a view is built once per visit, and polling leaves it alone.
 
 import { h } from "../dom.js";
+import { resultView } from "../result/view.js";
 import { empty } from "../widgets.js";
 import { fill, notice } from "./controls.js";
 import { createView } from "./create.js";
@@ -13,7 +14,8 @@ import { settingsView } from "./settings.js";
 import { whyView } from "./why.js";
 
 const TABS = [
-  { id: "", label: "Activity" },
+  { id: "", label: "Result", view: resultView },
+  { id: "activity", label: "Activity" },
   { id: "pages", label: "Pages", view: pagesView },
   { id: "items", label: "Items", view: itemsView },
   { id: "rounds", label: "Rounds", view: roundsView },
