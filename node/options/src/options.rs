@@ -549,7 +549,7 @@ options! {
     /// Output directory for pages.jsonl and WARC files [default: dolomedes-out]
     #[arg(long, value_name = "DIR", help_heading = "Files")]
     out: Option<PathBuf>,
-    /// Read start URLs from a file, or from standard input with `-`: one per line or CSV, optionally gzipped
+    /// Read start URLs from a file, or from standard input with `-`: one per line, CSV or XLSX, optionally gzipped
     #[arg(long, value_name = "FILE", help_heading = "Files")]
     seeds: Option<PathBuf>,
     /// Delete this crawl's state and output first, and start over

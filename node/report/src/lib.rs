@@ -4,6 +4,9 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+pub mod changes;
+mod linkers;
+pub mod pages;
 mod records;
 mod referrers;
 mod shortfalls;
@@ -94,6 +97,9 @@ struct Page {
     referrer: Option<String>,
     /// In place of `referrer`, if that page has changed since and may have lost the link.
     former_referrer: Option<String>,
+    /// For a broken link, the pages that are known to have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    referrers: Option<List<String>>,
     hops: u32,
     ms: Option<f64>,
     bytes: u64,
@@ -106,7 +112,19 @@ impl From<Record> for Page {
         let cause =
             shortfalls.into_iter().next().filter(|_| error.is_some()).map(|shortfall| shortfall.cause);
         let (ms, bytes) = (timings.total, bytes_decoded);
-        Self { url, status, error, cause, title, referrer, former_referrer: None, hops, ms, bytes }
+        Self {
+            url,
+            status,
+            error,
+            cause,
+            title,
+            referrer,
+            former_referrer: None,
+            referrers: None,
+            hops,
+            ms,
+            bytes,
+        }
     }
 }
 
@@ -169,6 +187,8 @@ impl Report {
         for row in &mut broken.rows {
             row.former_referrer = row.referrer.take_if(|referrer| referrers.has_changed(&row.url, referrer));
         }
+        linkers::add(&mut broken.rows, &mut file, &latest, limit)?;
+        let mut page = |offset| file.at(offset).map(Page::from);
         let mut groups =
             |keyed| List::of(tally::groups(keyed), limit, |group| List::of(group, MAX_EXAMPLES, &mut page));
         let depth = |depth| if depth < MAX_DEPTH { format!("{depth}") } else { format!("{depth} or more") };

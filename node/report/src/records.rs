@@ -42,6 +42,11 @@ pub(super) struct Record {
     #[serde(default)]
     pub robots: Robots,
     pub change: Option<String>,
+    pub round: Option<u64>,
+    #[serde(default)]
+    pub trace_id: String,
+    #[serde(default)]
+    pub link_ids: dolomedes_sink::record::LinkIds,
     request: Option<dolomedes_rules::RequestRecord>,
 }
 
@@ -95,6 +100,10 @@ impl JsonLines {
     }
 
     pub(super) fn at(&mut self, offset: u64) -> anyhow::Result<Record> {
+        self.line_at(offset)
+    }
+
+    pub(super) fn line_at<T: DeserializeOwned>(&mut self, offset: u64) -> anyhow::Result<T> {
         let mut line = Vec::new();
         self.read(Some(offset), &mut line)?;
         parse(&line).with_context(|| format!("`{}` has changed; run the command again", self.path.display()))

@@ -46,12 +46,11 @@ mod tests;
 
 pub use call::{Answer, Asked, Call, DEFAULT_HANDLER, MAX_COUNTED_FIELDS, Object};
 pub use chrono::NaiveDate;
-pub use content::{Content, ContentFormat, cleaned, filter};
+pub use content::{Content, ContentFormat, cleaned, filter, tables};
 pub use document::Page;
 pub use draft::{
-    draft,
-    learn::draft_from_examples,
     repair::{Repair, Sample, repair},
+    spider::{Draft, Tried},
 };
 pub use evaluate::{Visit, extract, extract_response, extract_visit};
 pub use expect::{Bounds, Profile};

@@ -8,6 +8,7 @@ pub mod archive;
 pub mod compat;
 pub mod part;
 pub mod record;
+pub mod replay;
 pub mod s3;
 pub mod sink;
 pub mod totals;

@@ -1,26 +1,36 @@
 //! `dolomedes crawl`: runs an embedded crawl, shows its progress and prints its summary.
 
+pub(super) mod identity;
 mod parent;
+pub(super) mod running;
+mod save;
 
-use std::{io::Write as _, sync::Arc, time::Duration};
+use std::{io::Write as _, path::PathBuf};
 
 use anyhow::Context as _;
 use dolomedes_crawl::{
     config::{self, CrawlConfig},
-    crawl::{self, End, FullSummary, Watch},
+    crawl::{End, FullSummary},
 };
 use dolomedes_options::CrawlOptions;
-use dolomedes_web as web;
-use dolomedes_web::{CrawlBackend, HttpArgs};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio_util::sync::CancellationToken;
+use dolomedes_web::HttpArgs;
 
-use super::{Exit, Usage, handlers::HandlerArgs, progress};
+use self::save::Save;
+use super::{Exit, Usage, handlers::HandlerArgs};
 
 #[derive(clap::Args)]
 pub(super) struct CrawlArgs {
     #[command(flatten)]
     options: CrawlOptions,
+    /// Keep this crawl apart from others, with its output and its state in the directory NAME
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["out", "data_dir"], help_heading = "Files")]
+    name: Option<identity::Name>,
+    /// At the end, write the current items, or without rules the pages, to this file: .csv, .json, .jsonl, .parquet, .xlsx or .sqlite
+    #[arg(long, short = 'o', value_name = "FILE", conflicts_with = "every", help_heading = "Files")]
+    save: Option<PathBuf>,
+    /// Like --refresh, but read the pages from this crawl's WARC files and download nothing, as after an edit of the rules
+    #[arg(long, conflicts_with_all = ["fresh", "every", "retry_failed"], help_heading = "Recrawl")]
+    reextract: bool,
     /// Exit with 3 if the result is incomplete
     #[arg(long, help_heading = "Output")]
     strict: bool,
@@ -34,58 +44,32 @@ pub(super) struct CrawlArgs {
 }
 
 /// Runs the command.
-pub(super) fn run(CrawlArgs { options, strict, http, handlers, parent }: CrawlArgs) -> anyhow::Result<Exit> {
+pub(super) fn run(
+    CrawlArgs { mut options, name, save, reextract, strict, http, handlers, parent }: CrawlArgs,
+) -> anyhow::Result<Exit> {
     if parent {
         parent::exit_with_parent();
     }
     handlers.install().map_err(Usage)?;
     super::proxy_variables::warn(&options.job.network);
-    let config = config::resolve::resolve(options).map_err(Usage)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_name("crawl")
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
-    let watch = Arc::new(Watch::default());
-    if parent {
-        runtime.spawn(parent::announce_output(watch.clone()));
+    if let Some(name) = name {
+        options.out = Some(name.out());
+        options.data_dir = Some(name.data_dir());
     }
-    let exit = runtime.block_on(crawl_and_report(config, watch, &http, strict, parent));
-    // Tasks may still hold the engine, whose threads must end before the process does.
-    runtime.shutdown_timeout(Duration::from_secs(2));
-    exit
-}
+    let mut config = config::resolve::resolve(options).map_err(Usage)?;
+    if reextract {
+        read_from_archive(&mut config).map_err(Usage)?;
+    }
+    let save = save.map(|path| Save::new(path, &config)).transpose()?;
+    identity::confirm_joining(&config)?;
 
-async fn crawl_and_report(
-    config: CrawlConfig,
-    watch: Arc<Watch>,
-    http: &HttpArgs,
-    strict: bool,
-    has_parent: bool,
-) -> anyhow::Result<Exit> {
-    let stop = CancellationToken::new();
-    let signalled = tokio::spawn(signals(stop.clone(), watch.clone(), has_parent)?);
-    let server = web::Server::start(http).await?;
-    if let Some(server) = &server {
-        server.attach(CrawlBackend::new(watch.clone(), &config.job.seeds));
-    }
-    let output = config.output;
+    let json = config.output.json;
     let stdout_is_sink = config.sinks.uses_stdout();
-    let screen = indicatif::MultiProgress::new();
-    let shown = (!output.quiet && !dolomedes_telemetry::logs_json())
-        .then(|| tokio::spawn(progress::show(watch.clone(), screen.clone(), output.hosts)));
-    // On a worker thread, the crawl loop can start a request without waking another thread.
-    let crawling = tokio::spawn(crawl::run(config, watch.clone(), stop.clone()));
-    let result = progress::with_notices(&watch, &screen, crawling).await;
-    let result = result.unwrap_or_else(|error| Err(error).context("the crawl failed with an internal error"));
-    if let Some(shown) = shown {
-        shown.abort();
-    }
-    let signal = if stop.is_cancelled() { signalled.await.ok() } else { None };
-    let summary = result?;
-    print(
-        &FullSummary {
-            summary: &summary,
+    running::Run { http: Some(&http), has_parent: parent, ..Default::default() }.crawl(config, |ended| {
+        let running::Ended { summary, watch, .. } = &ended;
+        let saved = save.map_or(Ok(()), |save| save.write(&ended));
+        let summary = FullSummary {
+            summary,
             skips: watch.stats.skips(),
             actions: watch.stats.actions(),
             shells: watch.stats.shells(),
@@ -94,54 +78,22 @@ async fn crawl_and_report(
             largest_pattern: watch.stats.largest_pattern().filter(|_| summary.end == End::BudgetReached),
             completeness: watch.completeness(),
             omissions: watch.omissions(),
-        },
-        output.json,
-        stdout_is_sink,
-    )?;
-    Ok(match (summary.end, signal) {
-        (End::Stopped, Some(number)) => Exit::Stopped(number),
-        (End::Stopped, None) => Exit::Failed,
-        _ if summary.no_seed_reached() || summary.login_refused() => Exit::Failed,
-        _ if strict && watch.completeness().complete != Some(true) => Exit::Incomplete,
-        _ => Exit::Done,
-    })
-}
-
-/// Resolves to the number of the first SIGINT or SIGTERM. A second signal ends the process at once, which is
-/// as safe as a crash: nothing acknowledged is lost.
-fn signals(
-    stop: CancellationToken,
-    watch: Arc<Watch>,
-    has_parent: bool,
-) -> anyhow::Result<impl Future<Output = i32> + Send + 'static> {
-    let listen = |kind: SignalKind| signal(kind).context("cannot listen for signals");
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
-    let mut show_hosts = listen(SignalKind::user_defined1())?;
-    Ok(async move {
-        let number = loop {
-            tokio::select! {
-                _ = interrupt.recv() => break libc::SIGINT,
-                _ = terminate.recv() => break libc::SIGTERM,
-                _ = show_hosts.recv() => progress::print_hosts(&watch),
-            }
         };
-        // A parent also stops the crawl without a Ctrl-C.
-        let advice = if has_parent { "" } else { "; press Ctrl-C again to exit immediately" };
-        dolomedes_telemetry::notice!("stopping: waiting for requests in flight{advice}");
-        stop.cancel();
-        tokio::spawn(second(interrupt, terminate));
-        number
+        print(&summary, json, stdout_is_sink)?;
+        saved.map(|()| ended.exit(strict))
     })
 }
 
-async fn second(mut interrupt: Signal, mut terminate: Signal) {
-    let number = tokio::select! {
-        _ = interrupt.recv() => libc::SIGINT,
-        _ = terminate.recv() => libc::SIGTERM,
-    };
-    dolomedes_telemetry::notice!("aborted; run the same command to resume");
-    std::process::exit(128 + number);
+fn read_from_archive(config: &mut CrawlConfig) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        config.job.warc && config.job.out.join("warc").is_dir(),
+        "--reextract needs a crawl that has run with --warc; use --refresh, which downloads the pages again"
+    );
+    config.refresh = true;
+    config.run.replays = true;
+    config.run.delay_ms = 0;
+    config.run.retry_delay_ms = 0;
+    Ok(())
 }
 
 fn print(summary: &FullSummary<'_>, json: bool, stdout_is_sink: bool) -> anyhow::Result<()> {

@@ -4,7 +4,7 @@ use clap::Arg;
 
 const COMMON: [&str; 10] =
     ["scope", "exclude", "max-pages", "max-depth", "delay", "allow-net", "rules", "content", "sink", "warc"];
-const OF_CRAWL: [&str; 6] = ["out", "data-dir", "refresh", "fresh", "quiet", "json"];
+const OF_CRAWL: [&str; 8] = ["name", "save", "out", "data-dir", "refresh", "fresh", "quiet", "json"];
 const OF_JOB: [&str; 7] = ["to", "name", "seed", "file", "wait", "schedule", "json"];
 
 pub(super) fn for_crawl(arg: Arg) -> Arg {

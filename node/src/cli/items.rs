@@ -2,26 +2,26 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{File, Permissions},
-    io::{BufWriter, ErrorKind, IsTerminal as _, Write as _},
-    os::unix::fs::PermissionsExt as _,
+    fs::File,
+    io::{BufWriter, ErrorKind, Write as _},
     path::{Path, PathBuf},
-    time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, anyhow, ensure};
-use clap::{Args, ValueEnum};
+use anyhow::{Context as _, ensure};
+use clap::Args;
 use dolomedes_items::{FILE, GONE_FILE, RuleVersion};
 use dolomedes_netproto::wire::{
     Client,
     v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
 };
 use dolomedes_rpc::call;
-use dolomedes_sink::sink::{CsvEncoder, CurrentItems, TableFormat};
+use dolomedes_sink::sink::CurrentItems;
 
-use super::{Exit, Usage};
-
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+use super::{
+    Exit, Usage,
+    progress::counter,
+    table::{Format, Table},
+};
 
 #[derive(Args)]
 pub(super) struct ItemsArgs {
@@ -40,8 +40,8 @@ pub(super) struct TableArgs {
     /// The format [default: by the extension of --file, or else jsonl]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
-    /// Write or replace this file [default: standard output]
-    #[arg(long, value_name = "FILE")]
+    /// Write or replace this file: .csv, .json, .jsonl, .parquet, .xlsx or .sqlite [default: standard output]
+    #[arg(long, short = 'o', alias = "save", value_name = "FILE")]
     file: Option<PathBuf>,
     /// The rule file, so that Parquet has its dates as timestamps
     #[arg(long, value_name = "FILE")]
@@ -54,14 +54,12 @@ pub(super) struct TableArgs {
     json: bool,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum Format {
-    Jsonl,
-    Csv,
-    Parquet,
+pub(super) fn run(ItemsArgs { out, table }: &ItemsArgs) -> anyhow::Result<Exit> {
+    table.write(files_in(out)?, "")
 }
 
-pub(super) fn run(ItemsArgs { out, table }: &ItemsArgs) -> anyhow::Result<Exit> {
+/// The files with the items of an output directory.
+pub(super) fn files_in(out: &Path) -> anyhow::Result<Vec<(String, File)>> {
     let mut files = Vec::new();
     for name in [FILE, GONE_FILE] {
         let path = out.join(name);
@@ -78,13 +76,13 @@ pub(super) fn run(ItemsArgs { out, table }: &ItemsArgs) -> anyhow::Result<Exit> 
             }
         }
     }
-    table.write(files, "")
+    Ok(files)
 }
 
 pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> anyhow::Result<Exit> {
     const TEMPORARY: &str = "cannot use a temporary file; free some space, or set TMPDIR";
     let mut file = BufWriter::new(tempfile::tempfile().context(TEMPORARY)?);
-    let mut report = progress("lines received");
+    let mut report = counter("lines received");
     let mut count = 0;
     let job = client.show_job(name).await?;
     let waiting = job.counts.map_or(0, |counts| counts.ready + counts.delayed + counts.leased);
@@ -141,62 +139,29 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
     table.write(vec![(format!("job {name}"), file.into_inner().context(TEMPORARY)?)], name)
 }
 
-fn progress(what: &str) -> impl FnMut(u64) {
-    let mut reported = Instant::now();
-    move |count| {
-        if count % 4_096 == 0 && reported.elapsed() >= PROGRESS_INTERVAL {
-            reported = Instant::now();
-            eprintln!("{count} {what}");
-        }
-    }
-}
-
 impl TableArgs {
-    fn format(&self) -> Option<TableFormat> {
-        let by_extension = || Format::from_str(self.file.as_ref()?.extension()?.to_str()?, true).ok();
-        match self.format.or_else(by_extension)? {
-            Format::Jsonl => None,
-            Format::Csv => Some(TableFormat::Csv),
-            Format::Parquet => Some(TableFormat::Parquet),
-        }
-    }
-
     fn write(&self, files: Vec<(String, File)>, job: &str) -> anyhow::Result<Exit> {
-        if self.file.is_none()
-            && self.format() == Some(TableFormat::Parquet)
-            && std::io::stdout().is_terminal()
-        {
-            return Err(Usage(anyhow!("Parquet is not for a terminal; add --file")).into());
+        let format = self.format.or_else(|| Format::of(self.file.as_ref()?).ok());
+        if format.is_none() && self.file.is_some() {
+            eprintln!(
+                "warning: the file's extension names no format, so it gets JSON Lines; --format chooses one"
+            );
         }
         let rules = self.rules.as_deref().map(RuleVersion::load).transpose().map_err(Usage)?;
-        let mut items = CurrentItems::read(files, &mut progress("lines read"))?;
+        let mut items = CurrentItems::read(files, &mut counter("lines read"))?;
         if let Some(rule) = &self.rule {
             keep_rule(&mut items, rule)?;
+            items.rule = Some(rule.clone());
         }
-        let write = |out: &mut (dyn std::io::Write + Send)| {
-            let mut csv = CsvEncoder { is_exact: self.exact, altered: 0 };
-            items.write(out, self.format(), &mut csv, job, rules.as_ref())?;
-            if csv.altered > 0 {
-                eprintln!(
-                    "warning: {} cells got an apostrophe or were cut, so that a spreadsheet runs no formula; --exact keeps them",
-                    csv.altered
-                );
-            }
-            anyhow::Ok(())
-        };
-        let Some(path) = &self.file else {
-            return match write(&mut std::io::stdout()) {
-                Err(error)
-                    if error
-                        .downcast_ref::<std::io::Error>()
-                        .is_some_and(|it| it.kind() == ErrorKind::BrokenPipe) =>
-                {
-                    Ok(Exit::Done)
-                }
-                written => written.map(|()| Exit::Done),
-            };
-        };
-        replace(path, |file| write(file)).with_context(|| format!("cannot write `{}`", path.display()))?;
+        Table {
+            is_exact: self.exact,
+            job,
+            rules: rules.as_ref(),
+            ..Table::new(format.unwrap_or(Format::Jsonl))
+        }
+        .write(&items, self.file.as_deref())?;
+
+        let Some(path) = &self.file else { return Ok(Exit::Done) };
         let summary = match self.json {
             true => {
                 serde_json::json!({"items": items.count(), "file": path.display().to_string()}).to_string()
@@ -226,26 +191,4 @@ fn keep_rule(items: &mut CurrentItems, wanted: &str) -> anyhow::Result<()> {
         Vec::from_iter(names).join(", ")
     );
     Ok(())
-}
-
-/// Replaces the file at once, so that its readers never see a part of the table.
-fn replace(path: &Path, write: impl FnOnce(&mut File) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let old = path.metadata().ok();
-    ensure!(
-        old.as_ref().is_none_or(|old| old.is_file()),
-        "it is not a regular file; leave out --file for standard output"
-    );
-    let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
-    let dir = path.parent().unwrap_or(&path);
-    let is_output = [FILE, GONE_FILE, "pages.jsonl", "skipped.jsonl"].iter().any(|name| path.ends_with(name));
-    ensure!(
-        !is_output || !dir.join("pages.jsonl").exists(),
-        "that is a file of a crawl; choose another --file"
-    );
-    let permissions = old.map_or(Permissions::from_mode(0o666), |old| old.permissions());
-    let mut staged = tempfile::Builder::new().permissions(permissions).tempfile_in(dir)?;
-    write(staged.as_file_mut())?;
-    staged.as_file().sync_all()?;
-    staged.persist(&path)?;
-    Ok(dolomedes_storage::file::sync(dir)?)
 }

@@ -18,6 +18,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     Exit, Usage,
@@ -136,13 +137,28 @@ async fn serve(server: Arc<Server>) -> anyhow::Result<Exit> {
     let (sender, mut lines) = mpsc::channel(1);
     std::thread::spawn(move || read_lines(&sender));
     let mut calls = JoinSet::new();
+    let mut cancellations: Vec<(Value, CancellationToken)> = Vec::new();
     while let Some(line) = lines.recv().await {
+        let message: Value = serde_json::from_slice(&line).unwrap_or_default();
+        cancellations.retain(|(_, token)| !token.is_cancelled());
+        if message["method"] == "notifications/cancelled" {
+            if let Some((_, token)) =
+                cancellations.iter().find(|(id, _)| *id == message["params"]["requestId"])
+            {
+                token.cancel();
+            }
+            continue;
+        }
+        let token = CancellationToken::new();
+        cancellations.push((message["id"].clone(), token.clone()));
+
         if calls.len() >= MAX_IN_FLIGHT {
             calls.join_next().await;
         }
         let server = server.clone();
         calls.spawn(async move {
-            for reply in server.answer(&line).await {
+            let _ended = token.drop_guard_ref();
+            for reply in token.run_until_cancelled(server.answer(&line)).await.unwrap_or_default() {
                 // A client that has closed its end closes our input too.
                 let _ = writeln!(io::stdout(), "{reply}");
             }

@@ -5,6 +5,7 @@
 
 mod autoscale;
 mod bench;
+mod changes;
 mod child;
 mod cluster;
 mod crawl;
@@ -21,6 +22,8 @@ mod mcp;
 mod node;
 mod optional;
 mod outdated;
+mod overview;
+mod presets;
 mod problems;
 mod progress;
 mod proxy_variables;
@@ -36,6 +39,7 @@ mod rules;
 mod scaling;
 mod signals;
 mod snapshot;
+mod table;
 pub mod time;
 mod to;
 mod token;
@@ -44,7 +48,7 @@ mod why;
 use std::process::ExitCode;
 
 use clap::{
-    CommandFactory as _, Parser, Subcommand,
+    CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
     error::{ContextKind, ContextValue},
 };
 use dolomedes_options::{Usage, redact};
@@ -56,7 +60,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 incomplete result (only with 
 Logs: set DOLOMEDES_LOG, e.g. DOLOMEDES_LOG=info or DOLOMEDES_LOG=dolomedes=debug.";
 
 #[derive(Parser)]
-#[command(name = "dolomedes", version, about = "A durable, resumable web crawler in one binary", after_help = AFTER_HELP)]
+#[command(name = "dolomedes", version, about = "A durable, resumable web crawler in one binary", after_help = AFTER_HELP, mut_subcommands(overview::with_examples))]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -78,11 +82,25 @@ enum Command {
     /// Crawl from one or more URLs; the same command resumes after a stop or a crash
     #[command(mut_args(help::for_crawl))]
     Crawl(Box<crawl::CrawlArgs>),
+    /// Print pages as Markdown, text, HTML, links or JSON, or their items or a table
+    #[command(mut_args(|arg| presets::scrape::FLAGS.show(arg)))]
+    Scrape(Box<presets::scrape::ScrapeArgs>),
+    /// List the URLs of a site, including those in its sitemaps
+    #[command(mut_args(|arg| presets::map::FLAGS.show(arg)))]
+    Map(Box<presets::map::MapArgs>),
+    /// Find the broken links and anchors of a site; exits with 1 if there are any
+    #[command(mut_args(|arg| presets::check::FLAGS.show(arg)))]
+    Check(Box<presets::check::CheckArgs>),
+    /// Save a site to browse offline, its pages as Markdown, or its files of one type
+    #[command(mut_args(|arg| presets::download::FLAGS.show(arg)))]
+    Download(Box<presets::download::DownloadArgs>),
+    /// Show what the last round of a crawl has changed
+    Changes(changes::ChangesArgs),
     /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),
     /// Explain why a crawl has fetched a URL, or has not
     Why(why::WhyArgs),
-    /// Write the current items of a crawl as JSON Lines, CSV or Parquet
+    /// Write the current items of a crawl as CSV, JSON, JSON Lines, Parquet, XLSX or SQLite
     Items(items::ItemsArgs),
     /// Write an HTML report on a crawl's output: broken links, redirects, slow pages, duplicates and skipped links
     Report(report::ReportArgs),
@@ -148,7 +166,7 @@ pub fn main() -> ExitCode {
         return dolomedes_items::handlers::supervise(parent, &program.to_string_lossy());
     }
     dolomedes_items::documents::enable();
-    let cli = match node::arguments(Cli::command).and_then(Cli::try_parse_from) {
+    let cli = match node::arguments(Cli::command).and_then(parse) {
         Ok(cli) => cli,
         Err(mut error) => {
             redact_arguments(&mut error);
@@ -159,7 +177,7 @@ pub fn main() -> ExitCode {
     };
     let role = match cli.command {
         Command::Node(_) | Command::Serve(_) => Role::Node,
-        Command::Crawl(_) => Role::Crawl,
+        Command::Crawl(_) | Command::Map(_) | Command::Check(_) | Command::Download(_) => Role::Crawl,
         _ => Role::Client,
     };
     let _telemetry = telemetry::start(role, cli.log_format);
@@ -169,6 +187,11 @@ pub fn main() -> ExitCode {
     }
     let result = match cli.command {
         Command::Crawl(options) => crawl::run(*options),
+        Command::Scrape(args) => presets::scrape::run(*args),
+        Command::Map(args) => presets::map::run(*args),
+        Command::Check(args) => presets::check::run(*args),
+        Command::Download(args) => presets::download::run(*args),
+        Command::Changes(args) => changes::run(&args),
         Command::Fetch(args) => fetch::run(*args),
         Command::Why(args) => why::run(args),
         Command::Items(args) => items::run(&args),
@@ -200,6 +223,12 @@ pub fn main() -> ExitCode {
             ExitCode::from(if error.is::<Usage>() { 2 } else { 1 })
         }
     }
+}
+
+fn parse(arguments: Vec<std::ffi::OsString>) -> Result<Cli, clap::Error> {
+    let mut command = overview::with_groups(Cli::command());
+    let mut matches = command.try_get_matches_from_mut(arguments)?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
 /// Joins an error and its causes, leaving out a cause that the message before it already ends with.

@@ -44,7 +44,7 @@ async fn keep_showing(watch: &Watch, screen: &MultiProgress, with_hosts: bool) {
 }
 
 async fn redraw(watch: &Watch, screen: &MultiProgress, with_hosts: bool) {
-    let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") else { return };
+    let Ok(style) = ProgressStyle::with_template("{spinner} {wide_msg}") else { return };
     let main = screen.add(ProgressBar::new_spinner().with_style(style));
     let mut host_lines: Vec<ProgressBar> = Vec::new();
     let mut meter = Meter::new();
@@ -56,7 +56,7 @@ async fn redraw(watch: &Watch, screen: &MultiProgress, with_hosts: bool) {
         if with_hosts {
             let hosts = watch.hosts(HOSTS_SHOWN);
             while host_lines.len() < hosts.len() {
-                let Ok(style) = ProgressStyle::with_template("  {msg}") else { return };
+                let Ok(style) = ProgressStyle::with_template("  {wide_msg}") else { return };
                 host_lines.push(screen.add(ProgressBar::new_spinner().with_style(style)));
             }
             for (row, bar) in host_lines.iter().enumerate() {
@@ -158,5 +158,16 @@ impl Meter {
             if errors.is_empty() { "" } else { "; " },
             errors.join(", "),
         )
+    }
+}
+
+/// Prints the count of a long step now and then.
+pub(super) fn counter(what: &str) -> impl FnMut(u64) {
+    let mut reported = Instant::now();
+    move |count| {
+        if count % 64 == 0 && reported.elapsed() >= LINE {
+            reported = Instant::now();
+            eprintln!("{count} {what}");
+        }
     }
 }

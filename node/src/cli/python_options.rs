@@ -18,7 +18,7 @@ Duration = str | timedelta | Literal[0]
 Path = str | PathLike[str]
 "#;
 /// The package sets these itself, or takes them in another form.
-const OWN: [&str; 6] = ["help", "json", "parent", "strict", "log_format", "urls"];
+const OWN: [&str; 7] = ["name", "help", "json", "parent", "strict", "log_format", "urls"];
 
 fn annotation(arg: &Arg) -> String {
     if !arg.get_action().takes_values() {

@@ -17,6 +17,9 @@ use super::{Exit, Usage, outdated, to::To};
 pub(super) struct WhyArgs {
     /// The URL to explain
     url: String,
+    /// The --name of the crawl
+    #[arg(long, value_name = "NAME", conflicts_with = "data_dir")]
+    name: Option<super::crawl::identity::Name>,
     /// Data directory of the crawl, which may be running
     #[arg(long, value_name = "DIR", default_value = "dolomedes-data")]
     data_dir: PathBuf,
@@ -41,7 +44,8 @@ pub(super) struct JobWhyArgs {
     json: bool,
 }
 
-pub(super) fn run(WhyArgs { url, data_dir, out, json }: WhyArgs) -> anyhow::Result<Exit> {
+pub(super) fn run(WhyArgs { url, name, data_dir, out, json }: WhyArgs) -> anyhow::Result<Exit> {
+    let data_dir = name.map_or(data_dir, |name| name.data_dir());
     let url = resolve::seed(&url).map_err(Usage)?;
     print(&explain::in_data_dir(&data_dir, out.as_deref(), &url)?, json)
 }

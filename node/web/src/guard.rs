@@ -38,7 +38,11 @@ pub(super) fn check_program(
     let is_foreign = match headers.get("sec-fetch-site") {
         // `none` is an address that the user has typed.
         Some(site) => site != "same-origin" && site != "none",
-        None => headers.contains_key("origin") && !headers.contains_key("x-requested-with"),
+        None => {
+            headers.contains_key("origin")
+                && !is_own_origin(headers)
+                && !headers.contains_key("x-requested-with")
+        }
     };
     if is_foreign {
         return Err(CROSS_SITE);
@@ -63,6 +67,14 @@ pub(super) fn check_program(
 pub(super) fn check_public(transport: Transport, headers: &HeaderMap) -> Result<(), &'static str> {
     let foreign = host(headers).is_some_and(|host| matches!(host, Host::Domain(_)) && !is_loopback(&host));
     if foreign && transport.local_listener && !transport.tls { Err(FOREIGN_HOST) } else { Ok(()) }
+}
+
+/// Some programs name the server itself as their origin. DNS rebinding does too, which the check of the host refuses.
+fn is_own_origin(headers: &HeaderMap) -> bool {
+    let text = |name| headers.get(name)?.to_str().ok();
+    text("origin")
+        .and_then(|origin| origin.split_once("://"))
+        .is_some_and(|(_, authority)| Some(authority) == text("host"))
 }
 
 pub(super) fn host(headers: &HeaderMap) -> Option<Host> {

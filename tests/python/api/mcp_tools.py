@@ -100,3 +100,23 @@ def test_the_guard_and_the_roles_apply():
     server.call("POST", "/mcp", call, {**headers, "Origin": "http://site.test"}).refused(403)
     contains(server.call("POST", "/mcp", call, headers).text, "role `write`")
     assert not site.log
+
+
+def test_a_model_tries_list_to_detail_rules_and_searches_the_result():
+    server, site = serve(), shop()
+    rules = "rules: [{name: list, follow: [{css: a, rule: product}]}, {name: product, fields: {name: {css: h1}}}]"
+
+    async def run():
+        async with Client(f"{server.url}/mcp") as client:
+            request = (await use(client, "try_rules", url=site.url(), rules=rules, rule=""))["requests"][0]
+            equal((await use(client, "try_rules", rules=rules, **request))["items"][0]["data"], {"name": "Oak desk 0"})
+            await use(client, "draft_rules", url=site.url("/p/1"), examples={"price": 101.5})
+            await use(client, "start_job", urls=[site.url()], name="shop")
+            await use(client, "job_status", job="shop", wait_seconds=50)
+            equal([job["name"] for job in (await use(client, "list_jobs"))["jobs"]], ["shop"])
+            equal([page["url"] for page in (await use(client, "search_results", job="shop", query="OAK $107.5"))["pages"]], site.urls("/p/7"))
+
+    asyncio.run(run())
+    assert server.call("POST", "/v1/map", {"url": site.url()}, {"Origin": server.url}).ok()["links"]
+    site.routes["/p"] = html(links("/", "/p/1"))
+    each_once(server.call("POST", "/v1/map", {"url": site.url("/p")}).ok()["links"], site.urls("/p", "/p/1"))

@@ -3,6 +3,7 @@
 mod bounds;
 mod job;
 mod network;
+mod preset;
 mod render;
 pub mod resolve;
 mod resume;
@@ -19,6 +20,7 @@ pub(crate) use self::run::MAX_CONCURRENCY;
 pub use self::{
     job::JobSpec,
     network::{NetworkConfig, USER_AGENT},
+    preset::Preset,
     render::{RenderConfig, browsers},
     run::{DEFAULT_CONCURRENCY, Reach, RunConfig},
 };

@@ -24,6 +24,8 @@ pub struct Reach {
     pub tries_sitemap: bool,
     /// See `--below-path`. It is encoded as in a URL.
     pub below_path: Option<String>,
+    /// Set by `check` and `download`.
+    pub preset: Option<super::Preset>,
 }
 
 impl Reach {
@@ -50,6 +52,7 @@ impl Reach {
             follows_moved_seeds: options.follow_moved_seeds,
             tries_sitemap: options.try_sitemap,
             below_path,
+            preset: None,
         })
     }
 }
@@ -111,6 +114,8 @@ pub struct RunConfig {
     pub politeness_by: PolitenessBy,
     /// The circuit breaker for 403 and 429.
     pub breaker: RejectionRules,
+    /// Whether the crawl's WARC files answer all requests; see `--reextract`.
+    pub replays: bool,
 }
 
 impl RunConfig {
@@ -161,6 +166,7 @@ impl RunConfig {
             change_by: options.change_by,
             only_changes: options.only_changes,
             accept_gone: options.accept_gone,
+            replays: false,
             max_validator_age_ms: if options.full { Some(0) } else { options.max_validator_age },
             traps: options.traps != Some(Switch::Off),
             politeness_by: options.politeness_by.unwrap_or_default(),

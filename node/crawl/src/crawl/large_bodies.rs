@@ -6,7 +6,7 @@ use dolomedes_netproto::fetch::{Fetched, OVERFLOW_BYTES};
 use dolomedes_sink::record::Extras;
 
 use crate::{
-    config::CrawlConfig,
+    config::{CrawlConfig, Preset},
     frontier::Frontier,
     model::{
         large_body::{Reads, StreamedBody, Streaming},
@@ -20,7 +20,7 @@ const MAX_INLINE_BYTES: usize = 128 << 20;
 
 pub(crate) struct LargeBodies {
     spool: Arc<Path>,
-    is_archived: bool,
+    are_all_stored: bool,
     /// Whether middleware may read any body.
     are_all_read: bool,
 }
@@ -30,7 +30,8 @@ impl LargeBodies {
     pub(crate) fn new(config: &CrawlConfig, frontier: &Frontier, spool: &Path) -> Option<Self> {
         (config.network.max_body > OVERFLOW_BYTES && frontier.has_account()).then(|| Self {
             spool: spool.into(),
-            is_archived: config.job.warc,
+            are_all_stored: config.job.warc
+                || matches!(config.run.reach.preset, Some(Preset::Copy | Preset::Files(_))),
             are_all_read: config.network.middleware.has_custom_steps,
         })
     }
@@ -52,7 +53,7 @@ impl LargeBodies {
         } else {
             Reads::Links
         };
-        Some(Streaming { spool: self.spool.clone(), reads, is_stored: self.is_archived || is_download })
+        Some(Streaming { spool: self.spool.clone(), reads, is_stored: self.are_all_stored || is_download })
     }
 
     /// Moves a large body out of `response` and the file in `extras`, and into the record's attachment.

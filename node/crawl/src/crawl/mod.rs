@@ -24,7 +24,7 @@ use anyhow::{Context as _, anyhow};
 use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
 use dolomedes_raft::{command, embedded::Embedded, group::Group};
-use dolomedes_sink::{sink::WarcOptions, totals::Totals};
+use dolomedes_sink::{replay::Replay, sink::WarcOptions, totals::Totals};
 use tokio_util::sync::CancellationToken;
 
 use self::{
@@ -133,7 +133,7 @@ async fn run_embedded(
         opened = seeding::open_file(&mut config) => opened.map_err(dolomedes_options::Usage)?,
         () = stop.cancelled() => anyhow::bail!("stopped while waiting for seeds; nothing was changed"),
     };
-    if config.render.is_enabled {
+    if config.render.is_enabled && !config.run.replays {
         stop.run_until_cancelled(config.render.pool.check())
             .await
             .transpose()
@@ -331,7 +331,13 @@ async fn work_on(
         let (identity, has_rounds) = (requester.identity, rules.has_rounds);
         let reporter = Reporter { watch: watch.clone(), job: dirs.job.clone(), clock };
         let run = &config.run;
+        let announce = |path: &std::path::Path| watch.notify(format!("reading {}", path.display()));
+        let replay = run
+            .replays
+            .then(|| tokio::task::block_in_place(|| Replay::open(&config.job.out, &announce)))
+            .transpose()?;
         let stages = Arc::new(Stages {
+            replay,
             planner: Planner::new(config, &scope_seeds, rules.clone()),
             large_sitemaps: LargeSitemaps::new(config.network.max_body),
             large_bodies: large_bodies::LargeBodies::new(config, frontier, &dirs.spool)
@@ -340,7 +346,7 @@ async fn work_on(
             retries: Retries::new(run, embedded && config.seed_file.is_none() && watch.counters().units == 0),
             overload: Overload::new(),
             redirects: Redirects::new(run, rules.clone(), reporter.clone(), !embedded),
-            renderer: config.render.is_enabled.then(|| Renderer::for_crawl(config, &rules)),
+            renderer: (config.render.is_enabled && !run.replays).then(|| Renderer::for_crawl(config, &rules)),
             extractor: extractor.clone(),
             keys: Keys {
                 head: frontier.head(queue),
@@ -510,7 +516,7 @@ pub fn limits(config: &CrawlConfig) -> SchedulerLimits {
     SchedulerLimits {
         concurrency: run.concurrency as usize,
         // robots.txt also names the sitemaps.
-        robots: !config.job.ignore_robots || config.job.sitemaps,
+        robots: (!config.job.ignore_robots || config.job.sitemaps) && !run.replays,
         max_crawl_delay_ms: run.max_crawl_delay_ms,
         pace: PolitenessRules {
             delay_ms: run.delay_ms,

@@ -312,12 +312,20 @@ pub(crate) async fn take_job(
     spec.check_resumable(&config.job)?;
     store_seeds(&mut spec, &config.job.seeds);
     let has_results = info.counters.accepted > info.counters.ready;
+    let old_rules = spec.last_run.get("rules").cloned();
     spec.begin_run(config).into_iter().filter(|_| has_results).for_each(|warning| watch.notify(warning));
     let refreshes = recrawl::begin(&frontier, &info, schedule, config.refresh).await?;
     if config.refresh && !refreshes {
         watch.notify(
             "the last run did not finish and is resumed; the next --refresh starts a new round".into(),
         );
+    }
+    // Even a finished crawl needs a new verdict. The request comes first, so that a crash cannot lose it.
+    if has_results
+        && !refreshes
+        && old_rules.zip(spec.last_run.get("rules")).is_some_and(|(old, new)| old != *new)
+    {
+        frontier.submit(Step::Request(()).to_command(queue)).await?;
     }
     let configure =
         Command::ConfigureQueue { queue, config: rules, spec: Some(Bytes::from(serde_json::to_vec(&spec)?)) };

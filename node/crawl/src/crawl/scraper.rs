@@ -53,6 +53,8 @@ pub struct Scrape {
     pub url: Url,
     /// They go only to the URL's origin.
     pub headers: HeaderMap,
+    /// The rules that it is for, and their carried values.
+    pub request: Request,
     /// They may ask for rendering.
     pub rules: Option<Arc<RuleVersion>>,
     /// Replaces `--render`.
@@ -72,6 +74,7 @@ impl Scrape {
             url,
             headers: HeaderMap::new(),
             rules: None,
+            request: Request::default(),
             mode: None,
             deadline,
             steps: Vec::new(),
@@ -86,6 +89,7 @@ pub struct Scraper {
     renderer: Renderer,
     network: NetworkConfig,
     robots: Robots,
+    obeys_robots: bool,
     delay: Duration,
     max_crawl_delay: Duration,
     per_host: u32,
@@ -111,6 +115,7 @@ impl Scraper {
             renderer: Renderer::new(config.render.clone(), &config.network),
             network,
             robots: Robots::default(),
+            obeys_robots: true,
             delay: Duration::from_millis(config.run.delay_ms),
             max_crawl_delay: Duration::from_millis(config.run.max_crawl_delay_ms),
             per_host: if is_alone { u32::MAX } else { config.run.per_host },
@@ -122,9 +127,9 @@ impl Scraper {
     /// The page at the end of the redirects. A bot challenge is an error.
     pub async fn scrape(
         &self,
-        Scrape { url, headers, rules, mode, deadline, steps, screenshot }: Scrape,
+        Scrape { url, headers, mut request, rules, mode, deadline, steps, screenshot }: Scrape,
     ) -> anyhow::Result<SinglePage> {
-        let (mut requester, mut request) = (self.requester.session(), Request::default());
+        let mut requester = self.requester.session();
         // What a caller's credentials have fetched must not reach another through the cache.
         let round = if headers.is_empty() && url.username().is_empty() { 0 } else { fastrand::u64(1..) };
         requester.credentials.add_seed(&url);
@@ -145,6 +150,33 @@ impl Scraper {
         single.fetch(url, request, Some(&Turns { scraper: self, deadline })).await
     }
 
+    /// A scraper for one user, whose credentials go to the hosts of the seeds.
+    pub fn for_seeds(config: &CrawlConfig, announce: fn(String)) -> anyhow::Result<Self> {
+        let scraper = Self::new(config, None, Clock::start())?;
+        let mut requester = scraper.requester.with_seeds(&config.job.seeds, &[]);
+        requester.announce = Box::new(announce);
+        Ok(Self { requester, obeys_robots: !config.job.ignore_robots, ..scraper })
+    }
+
+    /// As [`scrape`](Self::scrape), but all such calls share their cookies and logins.
+    pub async fn fetch(
+        &self,
+        url: Url,
+        request: Request,
+        rules: Option<&Arc<RuleVersion>>,
+        deadline: Instant,
+    ) -> anyhow::Result<SinglePage> {
+        let single = Single {
+            requester: &self.requester,
+            renderer: Some(&self.renderer),
+            mode: None,
+            rules,
+            round: 0,
+            pause: self.delay,
+        };
+        single.fetch(url, request, Some(&Turns { scraper: self, deadline })).await
+    }
+
     /// The sitemaps that the robots.txt of the URL's host names.
     pub async fn sitemaps(&self, url: &Url) -> Vec<Url> {
         self.robots.of(url, &self.requester).await.verdict.sitemaps().to_vec()
@@ -152,7 +184,7 @@ impl Scraper {
 
     async fn wait_for_turn(&self, url: Url, deadline: Instant) -> anyhow::Result<Option<Permit>> {
         let robots = self.robots.of(&url, &self.requester).await;
-        if !robots.verdict.allows(&url) {
+        if self.obeys_robots && !robots.verdict.allows(&url) {
             return Err(match &robots.cause {
                 Some(cause) => anyhow!(cause.clone()).context(format!("cannot fetch {url}")),
                 None => Refusal::Disallowed(url).into(),

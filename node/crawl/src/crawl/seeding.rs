@@ -106,7 +106,7 @@ pub(super) async fn add_seeds(
     }
     if added > 0 && attached.before.is_some() {
         let (seeds, dir) = (if added == 1 { "seed joins" } else { "seeds join" }, config.data_dir.display());
-        watch.notify(format!("{added} new {seeds} the existing crawl in `{dir}`; for a separate crawl, pass another --data-dir and --out"));
+        watch.notify(format!("warning: {added} new {seeds} the existing crawl in `{dir}`; for a separate crawl, pass --name, or another --data-dir and --out"));
     }
     Ok(())
 }

@@ -191,7 +191,11 @@ impl SinglePage {
 
         let Some(dom) = dom else { return page };
         for note in dom.notes {
-            page.diagnostics.note(note);
+            if dom.is_partial {
+                page.diagnostics.lose(shortfall::Kind::Rendering, note);
+            } else {
+                page.diagnostics.note(note);
+            }
         }
         for step in dom.idle_clicks {
             page.diagnostics.note(format!("the step `{step}` has found nothing to click"));

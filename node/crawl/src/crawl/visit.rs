@@ -4,6 +4,7 @@ mod commit;
 mod evidence;
 mod judge;
 mod read;
+mod replay;
 
 use std::{
     pin::pin,
@@ -61,6 +62,8 @@ pub(crate) struct Stages {
     pub large_sitemaps: LargeSitemaps,
     pub large_bodies: Option<LargeBodies>,
     pub requester: Requester,
+    /// If present, it takes the place of the network.
+    pub replay: Option<dolomedes_sink::replay::Replay>,
     pub retries: Retries,
     pub overload: Overload,
     pub redirects: Redirects,
@@ -141,6 +144,9 @@ impl Stages {
             // Boxed, like every rare step, because each visit copies its whole future.
             let visited = Box::pin(self.commit(&mut plan, finding, &mut draft)).await;
             Visited { host: Some(FetchResult::Abandoned), ..visited }
+        } else if let Some(replay) = &self.replay {
+            sent();
+            Box::pin(self.answer_from(replay, &mut plan, &mut draft)).await
         } else {
             let (max_body, _permit) =
                 self.large_sitemaps.allowance(plan.identity, work.task.kind).await.unzip();
@@ -289,6 +295,7 @@ impl Stages {
             ..PageRecord::default()
         };
         let mut draft = Draft { page, evidence: evidence::of_plan(plan), ..Draft::default() };
+        draft.optional.round = (plan.round() > 0).then(|| plan.round().saturating_add(1));
         draft.optional.refetched = plan.revisit.granted.lost;
         draft.optional.content = self.extractor.adds_content().then_some(None);
         draft.optional.metadata = self.extractor.metadata.then(Default::default);

@@ -98,6 +98,8 @@ pub(crate) struct LinkRules {
     pub reports_lastmod: bool,
     /// Fingerprints of canonical URLs that the frontier knows.
     pub known: KnownCache,
+    /// The fingerprints of the pages that this run has fetched without an error.
+    pub working: KnownCache,
     /// Fingerprints of out-of-scope absolute URLs, before canonicalization, each with its reason. With `FollowOnly`:
     /// canonical URLs in scope that a page was not allowed to follow.
     foreign: KnownCache,
@@ -185,6 +187,7 @@ impl LinkRules {
             uses_lastmod: config.run.every_max_ms.is_some(),
             reports_lastmod: false,
             known: KnownCache::with_bytes(KNOWN_BYTES),
+            working: KnownCache::with_bytes(4 << 20),
             foreign: KnownCache::with_bytes(FOREIGN_BYTES),
             foreign_reasons: foreign_reasons
                 .into_iter()
@@ -265,7 +268,8 @@ impl LinkRules {
 
     /// Whether `--assets-host` lets in an out-of-scope URL.
     pub(crate) fn is_on_assets_host(&self, url: &Url) -> bool {
-        self.assets_hosts.iter().any(|pattern| host_pattern::matches(pattern, url))
+        (self.reach.preset.is_some()
+            || self.assets_hosts.iter().any(|pattern| host_pattern::matches(pattern, url)))
             && !self.scope.is_excluded(url)
     }
 

@@ -104,6 +104,11 @@ impl Diagnostics {
         }
     }
 
+    /// Whether a crawl would count a shortfall.
+    pub fn has_loss(&self) -> bool {
+        self.losses().next().is_some()
+    }
+
     /// Every text, for a caller that has no record.
     pub fn texts(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(_, text)| text.as_str())

@@ -39,6 +39,8 @@ pub enum ErrorCode {
     Unlinked,
     /// It looks like an action, and was queued before the crawl knew that. It is not requested.
     Action,
+    /// Under `--reextract`, the archive has no response.
+    NotArchived,
     /// No request was made.
     NotRequested(NotRequested),
 }
@@ -67,6 +69,7 @@ impl ErrorCode {
             Self::RedirectLoop => "redirect_loop",
             Self::TooManyRedirects => "too_many_redirects",
             Self::Action => "action",
+            Self::NotArchived => "not_archived",
             Self::Unlinked => "unlinked",
             Self::NotRequested(reason) => reason.as_str(),
         })

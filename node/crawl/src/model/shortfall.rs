@@ -69,6 +69,8 @@ pub(crate) enum Kind {
     Unstable,
     /// robots.txt has begun to disallow pages with items.
     Disallowed,
+    /// Pages were read with other rules than the current ones.
+    OldRules,
     /// A later round has not got a single page.
     NothingReached,
 }
@@ -100,6 +102,7 @@ impl Kind {
             Self::Duplicated => "items_duplicated",
             Self::SameAnswer => "same_answer",
             Self::Shells => "script_shells",
+            Self::OldRules => "rules_outdated",
             Self::Unstable => "listing_unstable",
             Self::Disallowed => "items_disallowed",
             Self::NothingReached => NOTHING_REACHED,
@@ -145,6 +148,9 @@ impl Kind {
                 "look at it in a browser, and give the crawl the cookie of a gate or a login, or wait for the site (a new crawl can --exclude such links)"
             }
             Self::Shells => "pass --render auto",
+            Self::OldRules => {
+                "run the same command with --refresh, or if it has --warc with --reextract, which downloads nothing (for a job, `job refresh`)"
+            }
             Self::Unstable => {
                 "request an order without ties, such as by id, or if the repeats are meant, leave the total out of the rule and pass --accept-gone once"
             }
@@ -209,6 +215,9 @@ pub(crate) fn describe(code: ErrorCode) -> (&'static str, &'static str) {
         }
         ErrorCode::Body(Cut::Incomplete) => ("the body ended early", WAIT),
         ErrorCode::Body(_) => ("the body cannot be decoded", "try --header 'Accept-Encoding: identity'"),
+        ErrorCode::NotArchived => {
+            ("the archive has no good response to this request", "leave out --reextract")
+        }
         ErrorCode::Challenge => ("the response is a bot challenge", ASK),
         ErrorCode::Login => (
             "the page needs a login",

@@ -159,6 +159,8 @@ pub(super) struct Census {
     pub empty_pages: BTreeMap<String, u64>,
     pub doubts: Doubts,
     pub listings: Listings,
+    /// The pages that were last read with other rules.
+    pub outdated: u64,
     /// Whether the seeds lead to any page that could be read.
     pub has_live_seed: bool,
     /// The rules that have several items on some page, so that they may have none on another.
@@ -294,6 +296,7 @@ impl Census {
                 self.listing_age_ms = self.listing_age_ms.max(Some(status.now.saturating_sub(history.at)));
             }
             if page.state == State::Read {
+                self.outdated += u64::from(latest.rules_version != rules.id);
                 self.listings.add(id, &stock, (shard, status.round), self.follows_only);
             }
             self.add_failures(id, stock);
@@ -424,6 +427,10 @@ impl Census {
         self.sightings.sort_unstable();
         self.unkeyed.sort_unstable();
         self.listings.finish();
+        if self.has_ended && self.outdated > 0 {
+            let cause = "a page was read before the rules were changed, so its items are from the old ones";
+            self.shortfalls.add(self.outdated, Kind::OldRules.at("", cause));
+        }
         for Diversion { mut page, url, rule, is_numbered, is_sudden } in std::mem::take(&mut self.diversions)
         {
             for _ in 0..=MAX_HOPS {

@@ -12,8 +12,7 @@ pub(super) const MAX_LINE_BYTES: usize = 64 << 10;
 /// A line of this length ends the input with an error, so that an endless one is not read forever.
 const MAX_SKIPPED_BYTES: usize = 16 << 20;
 /// Signatures of formats that are mistaken for seed files.
-const UNSUPPORTED: [(&[u8], &str); 5] = [
-    (b"PK\x03\x04", "a ZIP archive or a spreadsheet"),
+const UNSUPPORTED: [(&[u8], &str); 4] = [
     (b"\xd0\xcf\x11\xe0", "an Office document"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
     (b"\xfd7zX", "compressed with xz"),
@@ -42,6 +41,9 @@ impl Lines {
         let (mut magic, mut input) = peek(input)?;
         if magic.starts_with(b"\x1f\x8b") {
             (magic, input) = peek(Box::new(MultiGzDecoder::new(input)))?;
+        }
+        if magic.starts_with(b"PK\x03\x04") {
+            (magic, input) = peek(Box::new(io::Cursor::new(super::workbook::to_csv(input)?)))?;
         }
         if let Some((_, format)) = UNSUPPORTED.iter().find(|(signature, _)| magic == *signature) {
             bail!("it is {format}; convert it to plain text or CSV (gzip is also accepted)");

@@ -10,6 +10,7 @@ pub mod sites;
 mod table;
 #[cfg(test)]
 mod tests;
+mod workbook;
 
 use dolomedes_document::url::{
     canonical::{CanonicalError, CanonicalRules},

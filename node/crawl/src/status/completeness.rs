@@ -91,6 +91,16 @@ pub fn of(mut account: Account, progress: Progress) -> v1::ShortfallList {
 
 /// The verdict and the top causes, each line preceded by a line feed. `job` is the name of a cluster's job.
 pub fn text(list: &v1::ShortfallList, omissions: &Omissions, job: Option<&str>) -> String {
+    match job {
+        Some(job) => {
+            text_with(list, omissions, &format!("`queue redrive job/{job}`"), &format!("`job refresh {job}`"))
+        }
+        None => text_with(list, omissions, "again with --retry-failed", "again with --refresh"),
+    }
+}
+
+/// The same, with what to run in order to `retry` failed URLs and to `refresh` the others.
+pub fn text_with(list: &v1::ShortfallList, omissions: &Omissions, retry: &str, refresh: &str) -> String {
     let count = list.shortfalls.iter().fold(0u64, |sum, it| sum.saturating_add(it.count));
     let noun = if count == 1 { "shortfall" } else { "shortfalls" };
     let mut text = match (list.complete, count) {
@@ -107,12 +117,10 @@ pub fn text(list: &v1::ShortfallList, omissions: &Omissions, job: Option<&str>) 
         if !url.is_empty() {
             text += &format!("\n    {} {url}", if *count == 1 { "at" } else { "such as" });
         }
-        let next = match (retryable, job) {
-            (true, None) => "; then run again with --retry-failed".to_owned(),
-            (true, Some(job)) => format!("; then run `queue redrive job/{job}`"),
-            (false, _) if url.is_empty() => String::new(),
-            (false, None) => "; then run again with --refresh".to_owned(),
-            (false, Some(job)) => format!("; then run `job refresh {job}`"),
+        let next = match retryable {
+            true => format!("; then run {retry}"),
+            false if url.is_empty() => String::new(),
+            false => format!("; then run {refresh}"),
         };
         text += &format!("\n    {remedy}{next}");
     }

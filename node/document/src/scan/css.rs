@@ -1,6 +1,8 @@
 //! The resources that style sheets name, and those of a page that the [link scanner](super::links) does not look at: its own
 //! styles, lazily loaded media and preloads. A core.
 
+use std::ops::Range;
+
 use cssparser::{ParseError, Parser, Token};
 
 use super::{
@@ -13,10 +15,10 @@ use super::{
 /// Nested blocks and functions that are read.
 const MAX_NESTING: u32 = 32;
 /// Attributes from which lazy-loading scripts set `src` or a background.
-const LAZY_SOURCES: [&str; 6] =
+pub(super) const LAZY_SOURCES: [&str; 6] =
     ["data-src", "data-lazy-src", "data-original", "data-poster", "data-bg", "data-background-image"];
 /// The same for `srcset`, and that of a preload.
-const SOURCE_SETS: [&str; 3] = ["data-srcset", "data-lazy-srcset", "imagesrcset"];
+pub(super) const SOURCE_SETS: [&str; 3] = ["data-srcset", "data-lazy-srcset", "imagesrcset"];
 
 /// The references in a style sheet, as written: `url()`, `@import` and `image-set()`. At most [`MAX_LINKS`].
 pub fn style_sheet(css: &str) -> Vec<String> {
@@ -37,13 +39,24 @@ fn push(found: &mut Vec<String>, reference: &str) {
 }
 
 fn read_css(css: &str, found: &mut Vec<String>) {
-    read_block(&mut Parser::new(css), false, 0, found);
+    visit_references(css, &mut |reference, _| push(found, reference));
+}
+
+/// Takes a reference and the place of its token, which is a string or a whole `url()` without quotes.
+type Visitor<'v> = &'v mut dyn FnMut(&str, Range<usize>);
+
+pub(super) fn visit_references(css: &str, visit: Visitor<'_>) {
+    read_block(&mut Parser::new(css), false, 0, visit);
 }
 
 /// `names_files`: each string in this block is a reference.
-fn read_block(parser: &mut Parser<'_>, names_files: bool, nesting: u32, found: &mut Vec<String>) {
+fn read_block(parser: &mut Parser<'_>, names_files: bool, nesting: u32, visit: Visitor<'_>) {
     let (mut after_import, mut in_namespace) = (false, false);
-    while let Ok(token) = parser.next().cloned() {
+    loop {
+        parser.skip_whitespace();
+        let start = parser.position().byte_index();
+        let Ok(token) = parser.next().cloned() else { return };
+        let place = start..parser.position().byte_index();
         let is_import = std::mem::take(&mut after_import);
         let inner = match &token {
             Token::AtKeyword(name) => {
@@ -56,11 +69,11 @@ fn read_block(parser: &mut Parser<'_>, names_files: bool, nesting: u32, found: &
                 continue;
             }
             Token::UnquotedUrl(reference) => {
-                push(found, reference);
+                visit(reference, place);
                 continue;
             }
             Token::QuotedString(reference) if names_files || is_import => {
-                push(found, reference);
+                visit(reference, place);
                 continue;
             }
             Token::Function(name) => {
@@ -72,7 +85,7 @@ fn read_block(parser: &mut Parser<'_>, names_files: bool, nesting: u32, found: &
         if nesting < MAX_NESTING {
             // The closure reads its whole block, so nothing can fail.
             let _ = parser.parse_nested_block(|parser| {
-                read_block(parser, inner, nesting + 1, found);
+                read_block(parser, inner, nesting + 1, visit);
                 Ok::<_, ParseError<()>>(())
             });
         }

@@ -14,6 +14,7 @@ pub mod links;
 pub(crate) mod prescan;
 pub mod refresh;
 pub mod resolve;
+pub mod rewrite;
 pub mod robots_meta;
 pub mod srcset;
 pub mod tokenizer;

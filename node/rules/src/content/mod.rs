@@ -8,6 +8,7 @@ mod markdown;
 mod marks;
 mod markup;
 mod reveal;
+pub mod tables;
 mod text;
 mod view;
 

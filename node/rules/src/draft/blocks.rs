@@ -1,16 +1,19 @@
 //! Finds the largest repeated block of content. Elements repeat if the same tags and classes lead to them from the root.
 
-use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet},
+};
 
 use ego_tree::NodeId;
 
-use super::css::{self, Element};
-use super::outline::{Rule, mentions, name, quote};
-use super::{SAMPLES, parts};
-use crate::content::tag;
-use crate::document::Document;
-use crate::html::attribute;
+use super::{
+    SAMPLES,
+    css::{self, Element},
+    outline::{Rule, mentions, name, quote},
+    parts,
+};
+use crate::{content::tag, document::Document, html::attribute};
 
 const MIN_BLOCKS: usize = 3;
 /// Groups whose fields are compared, and ancestors in a selector.
@@ -65,7 +68,7 @@ pub(super) fn rule<'a>(document: &'a Document<'a>) -> Option<Rule> {
         each: Some(format!("css: {}", quote(&survey.selector(document, group)?))),
         fields: parts::fields(document, &samples, parts),
         follow: None,
-        when: None,
+        ..Rule::default()
     })
 }
 

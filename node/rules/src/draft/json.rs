@@ -2,11 +2,15 @@
 
 use serde_json::Value;
 
-use super::SAMPLES;
-use super::outline::{Field, MAX_FIELDS, Rule, escape, is_identifier, mentions, name, quote, word};
-use crate::convert;
-use crate::document::{Document, Node};
-use crate::select::{json_ld_blocks, json_ld_of_type};
+use super::{
+    SAMPLES,
+    outline::{Field, MAX_FIELDS, Rule, escape, is_identifier, mentions, name, quote, word},
+};
+use crate::{
+    convert,
+    document::{Document, Node},
+    select::{json_ld_blocks, json_ld_of_type},
+};
 
 /// JSON-LD rules, members of an object that are read, levels of a field, and bytes of a key.
 const MAX_RULES: usize = 4;
@@ -54,7 +58,7 @@ pub(super) fn of_json_ld(document: &Document<'_>) -> Vec<Rule> {
             each,
             fields,
             follow: None,
-            when: None,
+            ..Rule::default()
         }
     };
     kinds.into_iter().map(rule).collect()
@@ -74,7 +78,7 @@ pub(super) fn of_page(root: &Value) -> Rule {
         each: has_array.then(|| format!("json: {}", quote(&largest.path))),
         fields: fields(&if has_array { largest.objects } else { vec![root] }, "", |_| true),
         follow: follow.map(|(_, path, _)| format!("json: {}", quote(&path))),
-        when: None,
+        ..Rule::default()
     }
 }
 

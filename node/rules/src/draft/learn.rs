@@ -2,14 +2,18 @@
 
 use serde_json::Value;
 
-use super::candidates::{self, Rank, Wanted, is_same, names_former};
-use super::next;
-use super::outline::{self, Field, Rule, quote};
-use super::trial::{MAX_CANDIDATES, Trial, is_missing, with_root};
-use crate::convert::{Locale, Type};
-use crate::html::attribute;
-use crate::values::collapse_whitespace;
-use crate::{Page, RuleSet};
+use super::{
+    candidates::{self, Rank, Wanted, is_same, names_former},
+    next,
+    outline::{self, Field, Rule, quote},
+    trial::{MAX_CANDIDATES, Trial, is_missing, with_root},
+};
+use crate::{
+    Page, RuleSet,
+    convert::{Locale, Type},
+    html::attribute,
+    values::collapse_whitespace,
+};
 
 /// Blocks that make a list.
 const MIN_BLOCKS: usize = 3;
@@ -65,6 +69,37 @@ fn readings(example: &str, page: &Page<'_>, language: Option<&str>) -> Vec<Readi
 struct Example<'e> {
     name: &'e str,
     readings: Vec<Reading>,
+    others: &'e [Page<'e>],
+}
+
+impl Example<'_> {
+    /// Whether it is a quantity such as a price, and not an id.
+    fn is_amount(&self) -> bool {
+        names_amount(self.name) || self.readings.iter().any(|reading| reading.value.is_f64())
+    }
+}
+
+pub(super) fn names_amount(name: &str) -> bool {
+    outline::mentions(&outline::name(name), "price cost amount preis prix precio")
+}
+
+/// Whether a selector reads a URL, in which a number is no amount.
+fn reads_address(selector: &str) -> bool {
+    let source = selector.split_once("attr: ").or_else(|| selector.split_once("json: "));
+    let last = source.and_then(|(_, rest)| rest.split(',').next()?.rsplit('.').next());
+    last.is_some_and(|name| outline::mentions(&outline::name(name), "href src srcset url link image"))
+        || selector.contains("og:url")
+        || selector.contains("og:image")
+}
+
+/// The CSS of the candidates that match more than once on the page.
+fn repeated(page: &Page<'_>, candidates: &[candidates::Candidate]) -> Vec<String> {
+    let found = with_root(page, |document, root| {
+        let root = document.as_html(&root)?;
+        let all = candidates.iter().filter_map(|candidate| candidate.css.clone());
+        Some(all.filter(|css| super::css::select(document, root, css).len() > 1).collect())
+    });
+    found.flatten().unwrap_or_default()
 }
 
 /// A selector that gives an example.
@@ -75,8 +110,12 @@ struct Found {
     filled: usize,
 }
 
-/// The text of a rule file whose fields have the values of `examples` on `page`. Needs the same stack as [`crate::extract`].
-pub fn draft_from_examples(page: &Page<'_>, examples: &[(String, String)]) -> Result<String, String> {
+/// A rule whose fields have the values of `examples` on `page`. It avoids what is struck out on the `others`.
+pub(super) fn from_examples(
+    page: &Page<'_>,
+    examples: &[(String, String)],
+    others: &[Page<'_>],
+) -> Result<Rule, String> {
     let language = with_root(page, |document, root| {
         let declared = document.as_html(&root)?.children().find_map(|it| attribute(it.value(), "lang"));
         declared.filter(|language| Locale::parse(language).is_ok()).map(str::to_owned)
@@ -85,7 +124,7 @@ pub fn draft_from_examples(page: &Page<'_>, examples: &[(String, String)]) -> Re
         language.ok_or("the page is neither HTML nor JSON; write `xpath` rules (see docs/extraction.md)")?;
     let mut wanted = Vec::new();
     for (name, text) in examples {
-        wanted.push(Example { name, readings: readings(text.trim(), page, language.as_deref()) });
+        wanted.push(Example { name, others, readings: readings(text.trim(), page, language.as_deref()) });
     }
     let single: Vec<_> = wanted.iter().map(|example| find(page, None, 0, example)).collect();
     let mut rule = Rule { name: "item".into(), comment: "From your examples.".into(), ..Rule::default() };
@@ -122,7 +161,7 @@ pub fn draft_from_examples(page: &Page<'_>, examples: &[(String, String)]) -> Re
     }
     let text = outline::write([&rule]);
     RuleSet::parse(&text).map_err(|error| format!("the examples give no valid rule: {error}"))?;
-    Ok(text)
+    Ok(rule)
 }
 
 /// Nearly every page has a heading, so an item needs one of its other values.
@@ -179,6 +218,9 @@ fn find(page: &Page<'_>, each: Option<&str>, block: usize, example: &Example<'_>
             let scopes = scoped.scopes(document, root);
             scopes.get(block).map(|scope| candidates::propose(document, scope, &reading.wanted()))
         })??;
+        if example.is_amount() {
+            candidates.retain(|candidate| !reads_address(&candidate.selector));
+        }
         candidates.truncate(MAX_CANDIDATES);
         let mut fields = Vec::new();
         for candidate in &candidates {
@@ -193,18 +235,34 @@ fn find(page: &Page<'_>, each: Option<&str>, block: usize, example: &Example<'_>
         }
         let Some(trial) = Trial::new("", each, &fields) else { continue };
         let rows = trial.rows(page);
-        let is_former = trial.selects_former(page, &candidates);
+        let repeated = repeated(page, &candidates);
+        let mut is_former = trial.selects_former(page, &candidates);
+        for other in example.others {
+            for (known, found) in is_former.iter_mut().zip(trial.selects_former(other, &candidates)) {
+                *known |= found;
+            }
+        }
+        // Where the page's own amount is missing, such a selector would take that of a related product.
+        let is_loose = |at: usize| {
+            let candidate = &candidates[at];
+            each.is_none()
+                && example.is_amount()
+                && (candidate.rank >= Rank::Hidden
+                    || candidate.css.as_ref().is_some_and(|css| repeated.contains(css)))
+        };
         let filled = |at: usize| rows.iter().filter(|row| !is_missing(&row[at])).count();
         let fitting = (0..fields.len())
             .filter(|at| rows.get(block).is_some_and(|row| is_same(&row[*at], &reading.value)));
-        let order =
-            |at: &usize| (is_former[*at] != names_former(example.name), std::cmp::Reverse(filled(*at)), *at);
+        let order = |at: &usize| {
+            (is_former[*at] != names_former(example.name), std::cmp::Reverse(filled(*at)), is_loose(*at), *at)
+        };
         if let Some(best) = fitting.min_by_key(order) {
             let selector = fields.swap_remove(best);
             let field = Field {
                 name: example.name.to_owned(),
                 selector,
                 sample: reading.value.to_string(),
+                is_amount: example.is_amount(),
                 ..Field::default()
             };
             return Some(Found { field, rank: candidates[best].rank, filled: filled(best) });

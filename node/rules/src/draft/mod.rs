@@ -4,26 +4,31 @@ mod blocks;
 mod candidates;
 mod css;
 mod json;
-pub(crate) mod learn;
+mod learn;
 mod next;
 mod outline;
 mod parts;
 pub(crate) mod repair;
 mod rewrite;
+mod sampling;
+pub(crate) mod spider;
 mod trial;
 
 use self::outline::{Field, Rule};
-use crate::document::{Document, Format, Node, Storage};
-use crate::json::Projection;
-use crate::{Data, Item, Page, RuleSet, extract};
+use crate::{
+    Data, Item, Page, RuleSet,
+    document::{Document, Format, Node, Storage},
+    extract,
+    json::Projection,
+};
 
 /// Blocks or objects from which the fields of a rule are chosen.
 const SAMPLES: usize = 32;
 /// Extractions of the page. A field loses its type after one and is dropped after another.
 const MAX_TRIALS: usize = 5;
 
-/// The text of a rule file that gives items on `page`, or why there is none. Needs the same stack as [`extract`].
-pub fn draft(page: &Page<'_>) -> Result<String, String> {
+/// Rules that give items on `page`, or why there are none.
+fn from_structure(page: &Page<'_>) -> Result<Vec<Rule>, String> {
     let (mut rules, advice) = propose(page)?;
     for _ in 0..MAX_TRIALS {
         rules.retain(|rule| !rule.fields.is_empty() && RuleSet::parse(&outline::write([rule])).is_ok());
@@ -41,8 +46,7 @@ pub fn draft(page: &Page<'_>) -> Result<String, String> {
             });
         }
         if is_settled {
-            let text = outline::write(&rules);
-            return RuleSet::parse(&text).map(|_| text).map_err(|_| advice.into());
+            return Ok(rules);
         }
     }
     Err(advice.into())

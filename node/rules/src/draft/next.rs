@@ -1,11 +1,10 @@
 //! Finds the link to the next page.
 
-use super::css::{self, Element};
-use super::outline::quote;
-use crate::content::tag;
-use crate::document::Document;
-use crate::html::attribute;
-use crate::values::collapse_whitespace;
+use super::{
+    css::{self, Element},
+    outline::quote,
+};
+use crate::{content::tag, document::Document, html::attribute, values::collapse_whitespace};
 
 const SELECTORS: [&str; 6] =
     ["a[rel~=next]", "link[rel~=next]", "a.next", ".next > a", "a[aria-label^=next i]", "a[class*=next i]"];
@@ -22,8 +21,37 @@ const LABELS: [&str; 10] = [
     "下一页",
 ];
 
-/// A selector whose matches all lead to one other page.
+/// The selector of the links to a listing's further pages.
 pub(super) fn link<'a>(document: &'a Document<'a>) -> Option<String> {
+    labelled(document).or_else(|| numbered(document))
+}
+
+/// The numbers of a pager without a link to the next page. Page 1 is left out, because it often has two addresses.
+fn numbered<'a>(document: &'a Document<'a>) -> Option<String> {
+    let own = document.page.url;
+    let stem = own.path().rsplit_once('.').map_or(own.path(), |(stem, _)| stem).trim_end_matches("index");
+    for link in css::select(document, document.html().tree.root(), "a[href]") {
+        let text: String =
+            link.descendants().take(8).filter_map(|it| it.value().as_text()).map(|it| &**it).collect();
+        let href = attribute(link.value(), "href").unwrap_or_default();
+        if text.trim() != "2" || !document.resolve(href).is_ok_and(|url| url.path().starts_with(stem)) {
+            continue;
+        }
+        let Some((before, _)) = href.rsplit_once(|c: char| c.is_ascii_digit()) else { continue };
+        let marker =
+            before.rsplit(|c: char| c.is_ascii_digit()).find(|part| !part.is_empty()).unwrap_or_default();
+        if marker.len() > 1 && !marker.contains(['"', '#']) {
+            return Some(format!(
+                "xpath: {}",
+                quote(&format!("//a[number(.) > 1][contains(@href, \"{marker}\")]"))
+            ));
+        }
+    }
+    None
+}
+
+/// A selector whose matches all lead to one other page.
+fn labelled<'a>(document: &'a Document<'a>) -> Option<String> {
     let root = document.html().tree.root();
     let href = |link: &Element<'a>| attribute(link.value(), "href").filter(|href| !href.starts_with('#'));
     let is_page = |href: &str| {

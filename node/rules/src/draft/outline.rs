@@ -7,8 +7,9 @@ pub(super) const MAX_FIELDS: usize = 32;
 const MAX_NAME: usize = 40;
 const MAX_COMMENT: usize = 80;
 
-const HEADER: &str = "# A draft from one page. The comment after a field is a value from that page.\n\
-                      # Rename or remove fields, and add `match: {url: REGEX}` to limit a rule to some pages.\n";
+const HEADER: &str =
+    "# A draft. The comment after a field is a value from the page. Rename or remove fields as you like.\n";
+const FOLLOW_ONLY: &str = "# The crawl reads only the listings that you start it at, page by page.\nfollow-only: true\nsitemaps: false\n";
 
 /// Selectors are held as YAML, such as `css: 'h3 > a'`.
 #[derive(Default)]
@@ -20,6 +21,12 @@ pub(super) struct Rule {
     pub follow: Option<String>,
     /// A condition that leaves out other kinds of pages.
     pub when: Option<String>,
+    /// The regex for the URLs of its pages.
+    pub url: Option<String>,
+    /// The field that identifies an item.
+    pub key: Option<String>,
+    /// Whether the crawl follows nothing but its pagination.
+    pub is_listing: bool,
 }
 
 #[derive(Default)]
@@ -31,14 +38,21 @@ pub(super) struct Field {
     /// Whether numbers are written as in JSON, whatever the page's language.
     pub is_json: bool,
     pub sample: String,
+    /// Whether it is a quantity such as a price.
+    pub is_amount: bool,
     /// Why it has no type.
     pub failure: Option<String>,
 }
 
 pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
-    let mut out = format!("{HEADER}rules:");
+    let rules = Vec::from_iter(rules);
+    let scope = if rules.iter().any(|rule| rule.is_listing) { FOLLOW_ONLY } else { "" };
+    let mut out = format!("{HEADER}{scope}rules:");
     for rule in rules {
         out += &format!("\n  # {}\n  - name: {}\n", comment(&rule.comment), word(&rule.name));
+        if let Some(url) = &rule.url {
+            out += &format!("    match: {{url: {}}}  # Pages with such an address.\n", quote(url));
+        }
         out.extend(rule.each.iter().map(|each| format!("    each: {{{each}}}\n")));
         out += "    fields:\n";
         for field in &rule.fields {
@@ -47,6 +61,9 @@ pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
             out.extend(field.kind.map(|kind| format!(", type: {kind}")));
             out.extend((field.is_json && field.kind == Some("number")).then_some(", locale: en"));
             out += &format!("}}  # {}\n", comment(field.failure.as_ref().unwrap_or(&field.sample)));
+        }
+        if let Some(key) = &rule.key {
+            out += &format!("    key: [{}]  # One item for each value.\n", word(key));
         }
         if let Some(condition) = &rule.when {
             out += &format!("    when: {}  # Other pages give no item.\n", quote(condition));

@@ -2,7 +2,7 @@ use dolomedes_document::scan::ContentType;
 use serde_json::{Value, json};
 
 use super::{HTML, JSON, run};
-use crate::{Extraction, Page, draft};
+use crate::{Draft, Extraction, Page};
 
 fn drafted(content_type: &str, body: &str) -> Result<String, String> {
     let url = "https://shop.example/catalogue/".parse().unwrap();
@@ -10,7 +10,11 @@ fn drafted(content_type: &str, body: &str) -> Result<String, String> {
     let page = Page { url: &url, content_type: content_type.as_ref(), body: body.as_bytes() };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(8 << 20);
-        thread.spawn_scoped(scope, || draft(&page)).unwrap().join().unwrap()
+        thread
+            .spawn_scoped(scope, || Draft::new(&page, &[], &[]).map(|draft| draft.text))
+            .unwrap()
+            .join()
+            .unwrap()
     })
 }
 

@@ -87,6 +87,18 @@ pub struct OptionalKeys {
     /// Where a downloaded file is stored, below OUT.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
+    /// In the records of `download`: the name that the server gives the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_name: Option<String>,
+    /// In those of `download` and `check`: the URL is outside the scope.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub external: bool,
+    /// The page's links that were not yet known to work.
+    #[serde(skip_serializing_if = "super::LinkIds::is_empty")]
+    pub link_ids: super::LinkIds,
+    /// From the second round on, its number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub round: Option<u64>,
     /// If the page was read from a browser's DOM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub render: Option<Box<RenderRecord>>,

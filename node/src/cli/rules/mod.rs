@@ -1,24 +1,20 @@
 //! `dolomedes rules …`: draft, check, try and test a rule file, and manage the rules of a job.
 
 mod cases;
+mod init;
 mod pages;
 mod published;
 mod repair;
 mod trial;
 
-use std::{io::Write as _, path::PathBuf, time::Duration};
+use std::{io::Write as _, path::PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use dolomedes_crawl::config::resolve;
-use dolomedes_items::{RuleVersion, on_pool};
-use dolomedes_options::NetworkOptions;
+use dolomedes_items::RuleVersion;
 use serde_json::{Value, json};
 
-use self::{
-    pages::Pages,
-    published::{History, JobArgs},
-};
+use self::published::{History, JobArgs};
 use super::{Exit, Usage};
 
 #[derive(Args)]
@@ -32,8 +28,8 @@ pub(super) struct RulesArgs {
 
 #[derive(Subcommand)]
 enum RulesCommand {
-    /// Print a draft of a rule file for one URL or local file
-    Init(Box<InitArgs>),
+    /// Print a draft of a rule file for one URL or local file, after trying it on a few linked pages
+    Init(Box<init::InitArgs>),
     /// Validate a rule file and print its version
     Check {
         /// Rule file
@@ -82,28 +78,6 @@ enum RulesCommand {
     },
 }
 
-#[derive(Args)]
-struct InitArgs {
-    /// An http or https URL, or a local HTML or JSON file
-    #[arg(value_name = "URL|FILE")]
-    document: String,
-    /// A field and the value that it has on this page, such as price=19.99 (repeatable)
-    #[arg(long, value_name = "NAME=VALUE", value_parser = example)]
-    example: Vec<(String, String)>,
-    #[command(flatten)]
-    network: NetworkOptions,
-    #[command(flatten)]
-    render: pages::RenderArgs,
-}
-
-fn example(text: &str) -> Result<(String, String), &'static str> {
-    let parts =
-        text.split_once('=').filter(|(name, value)| !name.trim().is_empty() && !value.trim().is_empty());
-    parts
-        .map(|(name, value)| (name.trim().to_owned(), value.to_owned()))
-        .ok_or("expected NAME=VALUE, such as price=19.99")
-}
-
 /// Runs the command.
 pub(super) fn run(args: RulesArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -117,31 +91,9 @@ pub(super) fn run(args: RulesArgs) -> anyhow::Result<Exit> {
 /// A command's result, as text and as JSON.
 type Report = (String, Value);
 
-async fn init(args: &InitArgs) -> anyhow::Result<Report> {
-    let network = resolve::network(&args.network).map_err(Usage)?;
-    let seeds: Vec<String> = Pages::url_of(&args.document)?.into_iter().map(String::from).collect();
-    let input = Pages::new(&network, &seeds, Duration::from_secs(1))?
-        .rendering(&args.render, &network, None, !seeds.is_empty())
-        .await
-        .map_err(Usage)?
-        .open(&args.document, Default::default())
-        .await
-        .map(pages::with_warnings)?;
-    let examples = args.example.clone();
-    let draft = on_pool(move || match examples[..] {
-        [] => dolomedes_rules::draft(&input.page()),
-        _ => dolomedes_rules::draft_from_examples(&input.page(), &examples),
-    })
-    .await;
-    let text = draft
-        .context("the draft failed with an internal error; please report this page")?
-        .map_err(anyhow::Error::msg)?;
-    Ok((text.clone(), json!({"rules": text})))
-}
-
 async fn execute(command: RulesCommand, exit: &mut Exit) -> anyhow::Result<Report> {
     match command {
-        RulesCommand::Init(args) => init(&args).await,
+        RulesCommand::Init(args) => init::run(&args).await,
         RulesCommand::Schema => {
             Ok((dolomedes_rules::SCHEMA.to_owned(), serde_json::from_str(dolomedes_rules::SCHEMA)?))
         }

@@ -29,6 +29,8 @@ const MAX_SITEMAPS: usize = 50;
 struct Links {
     site: Url,
     has_subdomains: bool,
+    /// Whether only the URLs below the path of `site` count.
+    is_section: bool,
     keeps_query: bool,
     /// In lower case.
     search: Vec<String>,
@@ -73,7 +75,9 @@ impl Links {
         let is_on_site =
             host(&url) == host(&self.site) || domain.is_some() && registrable_domain(&url) == domain;
         let text = url.as_str().to_lowercase();
+        let is_below = !self.is_section || url.path().starts_with(section(&self.site));
         if is_on_site
+            && is_below
             && self.search.iter().all(|word| text.contains(word))
             && !self.seen.contains(url.as_str())
         {
@@ -83,6 +87,14 @@ impl Links {
                 self.seen.insert(url.into());
             }
         }
+    }
+}
+
+/// The start of the paths in the section of a page.
+fn section(page: &Url) -> &str {
+    match page.path().rsplit_once('/') {
+        Some((directory, name)) if name.is_empty() || name.contains('.') => directory,
+        _ => page.path(),
     }
 }
 
@@ -118,6 +130,7 @@ pub(super) async fn map<L: From<String>>(call: Call, Body(body): Body) -> Result
     };
     let mut links = Links {
         site: url.clone(),
+        is_section: options.take("filterByPath")?.unwrap_or(call.version == 1),
         has_subdomains: options.take("includeSubdomains")?.unwrap_or(true),
         keeps_query: !options.take("ignoreQueryParameters")?.unwrap_or(call.dialect() == Dialect::Firecrawl),
         search: options

@@ -3,8 +3,9 @@
 use axum::Json;
 use bytes::Bytes;
 use dolomedes_crawl::crawl::Scrape;
-use dolomedes_items::RuleVersion;
+use dolomedes_items::{Input, RuleVersion};
 use dolomedes_netproto::wire::v1::{self, checkpoints_client::CheckpointsClient};
+use dolomedes_rules::Draft;
 use dolomedes_server::jobs::rules::{Checkpoints, Versions};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -18,6 +19,8 @@ use super::{
 };
 
 const MAX_EXAMPLES: usize = 50;
+/// The time for all pages on which a draft is tried.
+const SAMPLING_MS: u64 = 20_000;
 
 #[tonic::async_trait]
 impl Checkpoints for Call {
@@ -60,6 +63,8 @@ impl Call {
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Drafted {
     pub text: String,
+    /// What the draft gives on the page and on a few others.
+    pub tried: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -82,13 +87,30 @@ pub(super) async fn draft(call: Call, Body(body): Body) -> Result<Json<Drafted>,
         )));
     }
     let page = successful(call.fetch(Scrape { mode, ..Scrape::new(url, deadline(None)?) }).await?)?;
-    let warning = warning(page.diagnostics.texts());
-    let text = compute(move || match examples[..] {
-        [] => dolomedes_rules::draft(&page.input.page()),
-        _ => dolomedes_rules::draft_from_examples(&page.input.page(), &examples),
-    });
-    let text = text.await?.map_err(Error::conflict)?;
-    Ok(Json(Drafted { text, warning }))
+    let mut warnings = Vec::from_iter(page.diagnostics.texts().map(str::to_owned));
+    let draft_with = async |others: Vec<Input>| {
+        let (input, examples) = (page.input.clone(), examples.clone());
+        let draft =
+            move || Draft::new(&input.page(), &examples, &Vec::from_iter(others.iter().map(Input::page)));
+        compute(draft).await?.map_err(Error::conflict)
+    };
+
+    let mut draft = draft_with(Vec::new()).await?;
+    let mut others = Vec::new();
+    let mut untried = Vec::new();
+    let deadline = deadline(Some(SAMPLING_MS))?;
+    for url in &draft.samples {
+        match call.fetch(Scrape { mode, ..Scrape::new(url.clone(), deadline) }).await.and_then(successful) {
+            Ok(other) => others.push(other.input),
+            Err(error) => untried.push(format!("{url}: not tried, because {}", error.text)),
+        }
+    }
+    if !others.is_empty() {
+        draft = draft_with(others).await?;
+    }
+    warnings.extend(draft.warnings);
+    let tried = draft.tried.iter().map(ToString::to_string).chain(untried).collect();
+    Ok(Json(Drafted { text: draft.text, tried, warning: warning(warnings.iter().map(String::as_str)) }))
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -45,7 +45,16 @@ pub(super) async fn scrape(call: Call, Body(body): Body) -> Result<Json<Scraped>
     let steps = RenderConfig::parse_steps(&steps).map_err(Error::bad)?;
     let deadline = deadline(timeout_ms)? + steps.iter().map(Step::sleep).sum::<Duration>();
 
-    let scrape = Scrape { url, headers, rules: rules.clone(), mode, deadline, steps, screenshot };
+    let scrape = Scrape {
+        url,
+        headers,
+        request: Default::default(),
+        rules: rules.clone(),
+        mode,
+        deadline,
+        steps,
+        screenshot,
+    };
     let mut page = call.fetch(scrape).await.map_err(|mut error| {
         if formats.skips_tls && error.failure == Some(FailureKind::Tls) {
             error.text += &format!("; {STILL_CHECKS_TLS}");

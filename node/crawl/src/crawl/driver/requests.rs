@@ -102,8 +102,11 @@ impl Run {
                 let url = revisit.written.clone().unwrap_or_else(|| work.url.clone());
                 // Nothing may come between a POST and the request for its result.
                 let follows_post = revisit.request.as_ref().is_some_and(|request| !request.after.is_empty());
-                let probe =
-                    if follows_post { None } else { self.driver.scheduler.probe(host, &work.url, now) };
+                let probe = if follows_post || stages.replay.is_some() {
+                    None
+                } else {
+                    self.driver.scheduler.probe(host, &work.url, now)
+                };
                 let robots = probe.as_ref().and_then(|_| self.driver.scheduler.robots(host));
                 if probe.is_none() {
                     self.driver.scheduler.brief(host, &url, &mut revisit.briefing, now);

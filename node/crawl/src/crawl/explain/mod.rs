@@ -44,6 +44,17 @@ pub fn in_data_dir(data_dir: &Path, out: Option<&Path>, url: &Url) -> anyhow::Re
     Ok(answer::compose(facts, evidence, runner))
 }
 
+/// The stored seeds of the embedded crawl in `data_dir`; none if it holds no crawl.
+pub fn seeds_in(data_dir: &Path) -> anyhow::Result<Vec<String>> {
+    if DataDir::look(data_dir)?.is_none() {
+        return Ok(Vec::new());
+    }
+    Embedded::inspect(data_dir, |state| {
+        let Some(queue) = state.queue_by_name(crate::model::job::JOB)? else { return Ok(Vec::new()) };
+        Ok(serde_json::from_slice::<JobSpec>(&state.spec(queue)?.unwrap_or_default())?.seeds)
+    })?
+}
+
 /// Explains a URL of a cluster job.
 pub fn of_job(name: &str, facts: Facts, evidence: Evidence) -> Answer {
     answer::compose(facts, evidence, answer::Runner::Job(name))

@@ -3,17 +3,20 @@
 use dolomedes_items::Comparison;
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::clock::wall_ms;
-use dolomedes_sink::record::{Exchange, Extras};
+use dolomedes_sink::record::{Exchange, Extras, UrlOutcome};
 use url::Position;
 
 use super::{Finding, Stages};
 use crate::{
     model::error_code::ErrorCode,
     stages::{
-        Again, Draft,
+        Again, Draft, End,
         s1_plan::Plan,
         s2_send::archive,
-        s7_commit::record::{Parts, Visited},
+        s7_commit::{
+            bodies,
+            record::{Parts, Visited},
+        },
     },
 };
 
@@ -37,6 +40,14 @@ impl Stages {
         let mut extras = Box::<Extras>::default();
         extras.file = self.downloads.settle(plan, response.as_ref(), file, &mut links, draft);
 
+        if let Some(preset) = &self.links.reach.preset {
+            draft.optional.external = plan.source(&self.links, self.reporter.now_ms()).is_external();
+            extras.file =
+                response.as_ref().and_then(|response| bodies::keep(preset, &plan.work.url, response, draft));
+        }
+        if end == End::Answered(UrlOutcome::Fetched, None) {
+            self.links.working.insert(plan.identity);
+        }
         // A page that has given items before keeps those.
         if let Some(cause) = draft.page.error.as_ref().filter(|_| draft.items.is_empty())
             && let Some(rules) = self.extractor.current()
@@ -53,7 +64,7 @@ impl Stages {
         if let Some(rendered) = rendered {
             digest = rendered.fetched_digest();
             response = rendered.fetched.or(response);
-            extras.file = rendered.screenshot;
+            extras.file = rendered.screenshot.or(extras.file.take());
             extras.rendering = rendered.archived;
         }
         if let (Some(large_bodies), Some(response)) = (&self.large_bodies, &mut response)

@@ -127,6 +127,11 @@ impl<'a> Source<'a> {
         if is_moved || prefix::is_below(url, path) { verdict } else { Verdict::Out(OutReason::Prefix) }
     }
 
+    /// Whether this URL is outside the scope, and only requested for a page inside it.
+    pub(crate) fn is_external(&self) -> bool {
+        !self.task.is_seed() && !self.scope(self.url).is_in()
+    }
+
     /// Whether `--external-links` lets a link from here leave the site. `is_redirect`: it is where this URL redirects.
     pub(crate) fn may_leave_for(&self, url: &Url, is_redirect: bool) -> bool {
         let is_foreign = |url| matches!(self.scope(url), Verdict::Out(OutReason::Host | OutReason::Domain));

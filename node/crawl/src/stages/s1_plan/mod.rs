@@ -138,6 +138,7 @@ pub(crate) struct Planner {
     options_hash: u64,
     max_validator_age_ms: Option<u64>,
     repeats: Repeats,
+    replays: bool,
 }
 
 impl Planner {
@@ -150,6 +151,7 @@ impl Planner {
             options_hash,
             max_validator_age_ms: config.run.max_validator_age_ms,
             repeats: Repeats::default(),
+            replays: config.run.replays,
         }
     }
 
@@ -184,6 +186,7 @@ impl Planner {
         };
         if !plan.request().depends_on_page()
             && !plan.is_repeat()
+            && !self.replays
             && let Some(body) = plan.processed(rules)
             && let Some(conditional) = body.conditional()
         {
@@ -300,6 +303,9 @@ fn options_hash(config: &CrawlConfig, seeds: &[String]) -> u64 {
         .chain(&network.middleware.pins)
     {
         hash = xxh3_64_with_seed(text.as_bytes(), hash);
+    }
+    if let Some(preset) = &run.reach.preset {
+        hash = xxh3_64_with_seed(serde_json::json!(preset).to_string().as_bytes(), hash);
     }
     match config.render.is_enabled {
         true => xxh3_64_with_seed(config.render.selection().as_bytes(), hash),

@@ -20,7 +20,7 @@ use dolomedes_document::{
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Follow, Planned, RuleSet};
-use dolomedes_sink::record::{PageRecord, RobotsFlags, SkipReason};
+use dolomedes_sink::record::{LinkIds, PageRecord, RobotsFlags, SkipReason};
 use http::{HeaderMap, header};
 use url::Url;
 
@@ -108,6 +108,7 @@ pub(crate) fn parse_response(
         rules,
         task,
         record: &mut draft.page,
+        link_ids: &mut draft.optional.link_ids,
         diagnostics: &mut draft.diagnostics,
         evidence: &mut draft.evidence,
         outlinks: Vec::new(),
@@ -220,6 +221,7 @@ struct LinkCollector<'a> {
     rules: &'a LinkRules,
     task: &'a Task,
     record: &'a mut PageRecord,
+    link_ids: &'a mut LinkIds,
     outlinks: Vec<NewMessage>,
     known: Vec<u128>,
     traps: Vec<SuspectedTrap>,
@@ -260,6 +262,9 @@ impl LinkCollector<'_> {
         }
         let mut taken = HashSet::new();
         for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
+            if self.rules.reach.preset.as_ref().is_some_and(|preset| !preset.wants_asset(&url)) {
+                continue;
+            }
             if self.nofollow_page {
                 self.nofollow(url.as_str());
             } else if self.follow.only.is_some() {
@@ -301,6 +306,9 @@ impl LinkCollector<'_> {
         let absolute = |href: &str| scan::resolve_one(href, &base, text.encoding);
         self.record.canonical = page.canonical.as_deref().and_then(absolute).map(String::from);
         self.directives(robots.union(page.robots));
+        if self.rules.reach.preset.is_some() && self.source.is_external() {
+            return;
+        }
         let wants_links = !self.nofollow_page && self.withheld().is_none();
         review(&text, hints, &page, wants_links, self.diagnostics);
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
@@ -504,6 +512,13 @@ impl LinkCollector<'_> {
     }
 
     fn link(&mut self, link: &str, nofollow: bool, withheld: Option<SkipReason>) {
+        // Such a target leads nowhere, so neither the depth nor the link's `nofollow` applies.
+        if self.rules.reach.preset.as_ref().is_some_and(|preset| preset.wants_link(link))
+            && !self.nofollow_page
+            && Url::parse(link).is_ok_and(|url| !self.source.scope(&url).is_in())
+        {
+            return self.take(link, self.unless_marked(link, self.source.asset(link)));
+        }
         if nofollow || self.nofollow_page {
             return self.nofollow(link);
         }
@@ -524,10 +539,21 @@ impl LinkCollector<'_> {
         }
     }
 
+    /// Lists a link of an HTML page in its record, in case it turns out to be broken.
+    fn list_link(&mut self, fingerprint: Option<u128>) {
+        if let Some(target) = fingerprint
+            && self.record.charset.is_some()
+            && !self.rules.working.contains(target)
+        {
+            self.link_ids.push(target);
+        }
+    }
+
     fn take(&mut self, link: &str, verdict: LinkVerdict) {
         let reason = match verdict {
             LinkVerdict::Unusable => return,
             LinkVerdict::Known(fingerprint) => {
+                self.list_link(Some(fingerprint));
                 if self.follow.lists_known {
                     self.known.push(fingerprint);
                 }
@@ -537,6 +563,7 @@ impl LinkCollector<'_> {
             LinkVerdict::New(message) if message_bytes(&message) > self.outlink_room => SkipReason::TooMany,
             LinkVerdict::New(message) => {
                 self.outlink_room -= message_bytes(&message);
+                self.list_link(message.fingerprint);
                 self.record.links.followed += 1;
                 return self.outlinks.push(message);
             }

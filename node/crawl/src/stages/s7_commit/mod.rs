@@ -2,6 +2,7 @@
 //!
 //! [`Pipeline`] and [`recovery`] are pure cores. They are public so that the simulators run the same code as a real crawl.
 
+pub(crate) mod bodies;
 mod completions;
 pub(crate) mod deliver;
 pub(crate) mod downloads;

@@ -1,6 +1,8 @@
 //! The current items in a crawl's output: the newest line of each id, unless that says `gone`.
 
+mod sqlite;
 mod table;
+mod xlsx;
 
 use std::{
     collections::HashMap,
@@ -35,6 +37,10 @@ pub struct CurrentItems {
     files: Vec<(String, File, u64)>,
     /// One bit for each line.
     selected: Vec<u64>,
+    /// Whether the output has only the fields, without the id, URL and time of each item.
+    pub is_bare: bool,
+    /// The only rule whose table is written.
+    pub rule: Option<String>,
 }
 
 impl CurrentItems {
@@ -48,7 +54,7 @@ impl CurrentItems {
         max_ids: usize,
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<Self> {
-        let mut this = Self { files: Vec::new(), selected: Vec::new() };
+        let mut this = Self { files: Vec::new(), selected: Vec::new(), is_bare: false, rule: None };
         for (name, file) in files {
             let length = file.metadata()?.len();
             this.files.push((name, file, length));
@@ -147,6 +153,28 @@ impl CurrentItems {
         self.selected.iter().map(|bits| u64::from(bits.count_ones())).sum()
     }
 
+    fn shown<'l>(&self, line: &'l [u8]) -> anyhow::Result<&'l [u8]> {
+        #[derive(Deserialize)]
+        struct Line<'a> {
+            #[serde(borrow)]
+            data: &'a serde_json::value::RawValue,
+        }
+        Ok(if self.is_bare { serde_json::from_slice::<Line<'_>>(line)?.data.get().as_bytes() } else { line })
+    }
+
+    /// Writes them as one JSON array.
+    pub fn write_json(&self, out: &mut (dyn Write + Send)) -> anyhow::Result<()> {
+        let mut out = BufWriter::new(out);
+        let mut separator = "\n";
+        out.write_all(b"[")?;
+        self.for_each(|line| {
+            out.write_all(std::mem::replace(&mut separator, ",\n").as_bytes())?;
+            Ok(out.write_all(self.shown(line)?)?)
+        })?;
+        out.write_all(b"\n]\n")?;
+        Ok(out.flush()?)
+    }
+
     /// Writes them as a table, or else as JSON Lines. A field has its type from `rules` if its values fit that.
     pub fn write(
         &self,
@@ -159,7 +187,9 @@ impl CurrentItems {
         let mut out = BufWriter::new(out);
         match format {
             Some(format) => table::write(self, &mut out, format, csv, job, rules)?,
-            None => self.for_each(|line| Ok(out.write_all(line).and_then(|()| out.write_all(b"\n"))?))?,
+            None => self.for_each(|line| {
+                Ok(out.write_all(self.shown(line)?).and_then(|()| out.write_all(b"\n"))?)
+            })?,
         }
         Ok(out.flush()?)
     }

@@ -1,6 +1,6 @@
-//! Current items as one CSV or Parquet file. They may come from any versions of the rules, so the columns follow their values.
+//! Current items as tables. They may come from any versions of the rules, so the columns follow their values.
 
-use std::{collections::BTreeSet, fmt, io::Write};
+use std::{collections::BTreeMap, fmt, io::Write};
 
 use anyhow::ensure;
 use bytes::Bytes;
@@ -94,12 +94,27 @@ impl Seen {
     }
 }
 
-fn schema(items: &CurrentItems, rules: Option<&RuleVersion>) -> anyhow::Result<Schema> {
-    let mut names = BTreeSet::new();
-    let mut fields: Vec<Seen> = Vec::new();
-    items.for_each(|line| {
+#[derive(Deserialize)]
+struct Named {
+    rule: String,
+}
+
+/// The table of each rule. `with_former`: also of those whose items are all gone.
+pub(super) fn schemas(
+    items: &CurrentItems,
+    rules: Option<&RuleVersion>,
+    with_former: bool,
+) -> anyhow::Result<BTreeMap<String, Schema>> {
+    let mut tables: BTreeMap<String, Vec<Seen>> = BTreeMap::new();
+    items.scan(|number, line, _| {
+        if !items.is_selected(number) {
+            if with_former {
+                tables.entry(serde_json::from_slice::<Named>(line)?.rule).or_default();
+            }
+            return Ok(());
+        }
         let Line { rule, data } = serde_json::from_slice(line)?;
-        names.insert(rule);
+        let fields = tables.entry(rule).or_default();
         for (name, value) in data {
             let at = fields.iter().position(|field| field.name == name).unwrap_or_else(|| {
                 fields.push(Seen { name, ..Seen::default() });
@@ -108,24 +123,28 @@ fn schema(items: &CurrentItems, rules: Option<&RuleVersion>) -> anyhow::Result<S
             fields[at].add(&value);
         }
         ensure!(
-            fields.len() + names.len() <= MAX_FIELDS,
+            fields.len() + tables.len() <= MAX_FIELDS,
             "the items have over {MAX_FIELDS} fields; use the format jsonl"
         );
         Ok(())
     })?;
-    ensure!(
-        names.len() < 2,
-        "a table holds the items of one rule; choose one: {}",
-        Vec::from_iter(names).join(", ")
-    );
-    let rule = names.pop_first().unwrap_or_default();
-    let declared = rules.and_then(|rules| rules.rules.item_types().remove(&rule)).unwrap_or_default();
+    tables.retain(|rule, _| items.rule.as_ref().is_none_or(|wanted| wanted == rule));
+    let mut schemas = BTreeMap::new();
+    for (rule, fields) in tables {
+        let schema = schema(&rule, fields, rules);
+        schemas.insert(rule, if items.is_bare { schema.bare() } else { schema });
+    }
+    Ok(schemas)
+}
+
+fn schema(rule: &str, fields: Vec<Seen>, rules: Option<&RuleVersion>) -> Schema {
+    let declared = rules.and_then(|rules| rules.rules.item_types().remove(rule)).unwrap_or_default();
     let mut types = Vec::new();
     for field in fields {
         let declared = declared.iter().find(|it| it.name == field.name);
         types.push(field.into_type(declared));
     }
-    Ok(Schema::items(&rule, "", &types).current())
+    Schema::items(rule, "", &types).current()
 }
 
 pub(super) fn write(
@@ -136,21 +155,29 @@ pub(super) fn write(
     job: &str,
     rules: Option<&RuleVersion>,
 ) -> anyhow::Result<()> {
-    let schema = schema(items, rules)?;
+    let mut all = schemas(items, rules, false)?;
+    ensure!(
+        all.len() < 2,
+        "a table holds the items of one rule; choose one: {}",
+        Vec::from_iter(all.into_keys()).join(", ")
+    );
+    let schema = all.pop_first().map_or_else(|| schema("", Vec::new(), rules), |(_, schema)| schema);
     if format == TableFormat::Csv {
         let mut needs_header = true;
-        return in_groups(items, &schema.untyped(), job, |table| {
+        return in_groups(items, None, &schema.untyped(), job, |table| {
             Ok(out.write_all(&csv.encode(table, std::mem::take(&mut needs_header))?)?)
         });
     }
     let mut file = parquet::begin(out, &schema, ColumnTypes::default())?;
-    in_groups(items, &schema, job, |table| parquet::append(&mut file, table))?;
+    in_groups(items, None, &schema, job, |table| parquet::append(&mut file, table))?;
     file.close()?;
     Ok(())
 }
 
-fn in_groups(
+/// Passes on the items of `rule`, or all.
+pub(super) fn in_groups(
     items: &CurrentItems,
+    rule: Option<&str>,
     schema: &Schema,
     job: &str,
     mut write: impl FnMut(&Table) -> anyhow::Result<()>,
@@ -158,6 +185,11 @@ fn in_groups(
     let mut table = Table::new(schema.clone(), job);
     let mut bytes = 0;
     items.for_each(|line| {
+        if let Some(rule) = rule
+            && serde_json::from_slice::<Named>(line)?.rule != rule
+        {
+            return Ok(());
+        }
         if bytes >= GROUP_BYTES {
             write(&std::mem::replace(&mut table, Table::new(schema.clone(), job)))?;
             bytes = 0;

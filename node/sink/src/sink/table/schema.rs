@@ -178,6 +178,26 @@ impl Schema {
         self
     }
 
+    /// The same with only the fields, under their own names.
+    pub(in crate::sink) fn bare(mut self) -> Self {
+        self.columns.retain(Column::is_field);
+        for column in &mut self.columns {
+            column.name.clone_from(&column.key);
+        }
+        self
+    }
+
+    /// The same for a format without lists and time zones, which gets those values as text.
+    pub(in crate::sink) fn flat(mut self) -> Self {
+        self.columns.retain(|column| column.name != "_data" || column.is_field());
+        for column in &mut self.columns {
+            if column.shape == List || column.kind == Time {
+                (column.kind, column.shape) = (Text, Optional);
+            }
+        }
+        self
+    }
+
     /// `pages` or `items/RULE`.
     pub(in crate::sink) fn path(&self) -> String {
         self.rule.as_ref().map_or_else(|| "pages".to_owned(), |rule| format!("items/{rule}"))

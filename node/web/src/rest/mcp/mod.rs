@@ -1,6 +1,9 @@
 //! `/mcp`: the Model Context Protocol, without sessions. The API's guard has admitted the request, and each tool acts with its token.
 
+mod brief;
+mod results;
 mod tools;
+mod trial;
 
 use std::sync::Arc;
 

@@ -11,14 +11,17 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::{
+    brief::{brief, page_of_list, page_of_text, shorten},
+    results::{Results, Search, results, search},
+    trial::{self, Try},
+};
 use crate::rest::{
     Call, RETRY_DELAY, ask, crawls,
     error::{Body, Error, Name},
     jobs, map, rules, scrape,
 };
 
-/// Of the text or the list in one result. A widely used client refuses more than 25,000 tokens.
-const PAGE_BYTES: usize = 24_000;
 const MAX_WAIT_SECONDS: u64 = 50;
 const DEFAULT_MAX_PAGES: u64 = 1_000;
 const MANUAL: &str = concat!(
@@ -60,23 +63,12 @@ struct Draft {
     url: String,
     /// Field names with their values on this page, such as {"name": "Oak desk", "price": "19.99"}. On a list, take them from one entry.
     #[serde(default)]
-    examples: BTreeMap<String, String>,
+    examples: BTreeMap<String, Value>,
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Try {
-    url: String,
-    /// A rule file in YAML.
-    rules: String,
-    /// The `next_offset` of the last result.
-    #[serde(default)]
-    offset: usize,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Manual {
+struct Paged {
     /// The `next_offset` of the last result.
     #[serde(default)]
     offset: usize,
@@ -119,18 +111,6 @@ struct Cancel {
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Results {
-    job: String,
-    /// Give the pages also if the job has rules.
-    #[serde(default)]
-    pages: bool,
-    /// The `cursor` of the last result.
-    #[serde(default)]
-    cursor: String,
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 struct Why {
     job: String,
     url: String,
@@ -152,8 +132,12 @@ pub(super) fn all() -> Vec<Tool> {
             true,
             "Drafts a rule file, which extracts items from pages like this one without a model.",
         ),
-        tool::<Try>("try_rules", true, "Gives the items that a rule file extracts from one page."),
-        tool::<Manual>(
+        tool::<Try>(
+            "try_rules",
+            true,
+            "Gives the items that a rule file extracts from one page, and the requests that it makes. Pass such a request to try its detail page.",
+        ),
+        tool::<Paged>(
             "rules_manual",
             true,
             "Explains rule files: selectors, types, links, pagination and examples.",
@@ -173,12 +157,22 @@ pub(super) fn all() -> Vec<Tool> {
             true,
             "Gives a job's items, or its pages if it has no rules. Later rounds add only what is new or changed.",
         ),
+        tool::<Search>(
+            "search_results",
+            true,
+            "Finds words in a job's items or pages. An item that has changed is found once for each version, with its time.",
+        ),
+        tool::<Paged>("list_jobs", true, "Lists the jobs, with their states and counts."),
         tool::<Why>("why", true, "Explains why a job has fetched a URL, or has not."),
         tool::<Cancel>("cancel_job", false, "Stops a job for good, and keeps its results."),
     ]
 }
 
-fn parse<T: DeserializeOwned>(arguments: Value) -> Result<T, Error> {
+fn parse<T: DeserializeOwned>(mut arguments: Value) -> Result<T, Error> {
+    // Some models fill in every optional argument.
+    if let Some(members) = arguments.as_object_mut() {
+        members.retain(|_, value| !value.is_null() && value != "");
+    }
     serde_json::from_value(arguments).map_err(Error::bad)
 }
 
@@ -201,18 +195,24 @@ pub(super) async fn run(call: Call, name: &str, arguments: Value) -> Result<Valu
         "draft_rules" => {
             let Draft { url, examples } = parse(arguments)?;
             let Json(draft) = rules::draft(call, body(json!({"url": url, "examples": examples}))).await?;
-            Ok(json!({"rules": draft.text, "warning": draft.warning}))
+            Ok(json!({"rules": draft.text, "tried": draft.tried, "warning": draft.warning}))
         }
-        "try_rules" => {
-            let Try { url, rules, offset } = parse(arguments)?;
-            let mut page = fetch(call, json!({"url": url, "rules": rules, "formats": ["links"]})).await?;
-            let items = page["metadata"]["items"].as_array().into_iter().flatten().map(brief_item).collect();
-            Ok(with_status(page_of_list("items", items, offset), &mut page))
-        }
-        "rules_manual" => Ok(page_of_text(MANUAL, parse::<Manual>(arguments)?.offset)),
+        "try_rules" => trial::run(call, parse(arguments)?).await,
+        "rules_manual" => Ok(page_of_text(MANUAL, parse::<Paged>(arguments)?.offset)),
         "start_job" => start(call, parse(arguments)?).await,
         "job_status" => status(call, parse(arguments)?).await,
-        "job_results" => results(call, parse(arguments)?).await,
+        "job_results" => results(call, parse(arguments)?, &[]).await,
+        "search_results" => search(call, parse(arguments)?).await,
+        "list_jobs" => {
+            let Paged { offset } = parse(arguments)?;
+            let reply = json!(jobs::list(call).await?.0);
+            let jobs = reply["jobs"].as_array().into_iter().flatten();
+            Ok(page_of_list(
+                "jobs",
+                jobs.map(|job| brief(job, &["name", "state", "counts"])).collect(),
+                offset,
+            ))
+        }
         "why" => {
             let Why { job, url } = parse(arguments)?;
             let reply = ask!(call, ExplainClient.why(v1::WhyRequest { name: job, url }));
@@ -307,105 +307,4 @@ async fn status(call: Call, Status { job, wait_seconds }: Status) -> Result<Valu
         "error",
     ];
     Ok(kept.into_iter().map(|key| (key.to_owned(), shown[key].take())).collect())
-}
-
-async fn results(call: Call, Results { job: name, pages, mut cursor }: Results) -> Result<Value, Error> {
-    let job = call.job(&name).await?;
-    let has_rules =
-        serde_json::from_str::<Value>(&job.options).is_ok_and(|options| options["rules-text"].is_string());
-    let (kind, key) =
-        if has_rules && !pages { (v1::ResultKind::Items, "items") } else { (v1::ResultKind::Pages, "pages") };
-    let reply = call.results(&name, kind, &cursor).await?;
-    let mut rows = Vec::new();
-    let mut bytes = 0;
-    let mut has_more = reply.has_more;
-    for line in &reply.lines {
-        let record: Value = serde_json::from_slice(&line.json).map_err(Error::bad)?;
-        if record["change"] == "unchanged" {
-            cursor.clone_from(&line.cursor);
-            continue;
-        }
-        let mut row = if kind == v1::ResultKind::Items { brief_item(&record) } else { brief_page(&record) };
-        fit(&mut row);
-        bytes += row.to_string().len();
-        if bytes > PAGE_BYTES && !rows.is_empty() {
-            has_more = true;
-            break;
-        }
-        rows.push(row);
-        cursor.clone_from(&line.cursor);
-    }
-    let list = call.describe(&name).await?.completeness;
-    Ok(json!({
-        key: rows,
-        "cursor": cursor,
-        "has_more": has_more,
-        "job_has_ended": reply.is_final,
-        "stopped_at_max_pages": job.budget_reached,
-        "shortfalls": list.shortfalls.iter().map(|it| format!("{} {}", it.count, it.kind)).collect::<Vec<_>>(),
-        "problems": reply.problems,
-    }))
-}
-
-fn brief(line: &Value, keys: &[&str]) -> Value {
-    let kept = keys.iter().filter(|key| !line[key].is_null() && line[key] != json!([]));
-    kept.map(|key| ((*key).to_owned(), line[key].clone())).collect()
-}
-
-fn brief_item(line: &Value) -> Value {
-    brief(line, &["url", "rule", "data", "errors", "change"])
-}
-
-fn brief_page(line: &Value) -> Value {
-    brief(line, &["url", "status", "error", "redirect_to", "title", "content", "notes", "change"])
-}
-
-/// Cuts the texts of a row that alone is larger than a result, and says so.
-fn fit(row: &mut Value) {
-    let mut limit = PAGE_BYTES;
-    while row.to_string().len() > PAGE_BYTES && limit > 0 {
-        limit /= 2;
-        shorten(row, limit);
-    }
-}
-
-fn shorten(value: &mut Value, limit: usize) {
-    const CUT: &str = " [cut; `scrape` gives the whole page]";
-    match value {
-        Value::String(text) if text.len() > limit + CUT.len() => {
-            text.truncate(text.floor_char_boundary(limit));
-            text.push_str(CUT);
-        }
-        Value::Array(values) => {
-            if values.len() > limit + 1 {
-                values.truncate(limit);
-                values.push(CUT.trim().into());
-            }
-            values.iter_mut().for_each(|value| shorten(value, limit));
-        }
-        Value::Object(members) => members.values_mut().for_each(|value| shorten(value, limit)),
-        _ => {}
-    }
-}
-
-fn page_of_text(text: &str, offset: usize) -> Value {
-    let start = text.floor_char_boundary(offset);
-    let end = text.floor_char_boundary(start + PAGE_BYTES);
-    json!({"content": &text[start..end], "next_offset": (end < text.len()).then_some(end)})
-}
-
-fn page_of_list(key: &str, list: Vec<Value>, offset: usize) -> Value {
-    let total = list.len();
-    let mut rows = Vec::new();
-    let mut bytes = 0;
-    for mut row in list.into_iter().skip(offset) {
-        fit(&mut row);
-        bytes += row.to_string().len();
-        if bytes > PAGE_BYTES && !rows.is_empty() {
-            break;
-        }
-        rows.push(row);
-    }
-    let end = offset.saturating_add(rows.len());
-    json!({key: rows, "total": total, "next_offset": (end < total).then_some(end)})
 }

@@ -1,0 +1,256 @@
+//! Brings a folder up to date with a crawl. It is safe to interrupt, and can be repeated from the crawl's output alone.
+
+mod folder;
+mod markdown;
+mod names;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use anyhow::Context as _;
+use dolomedes_document::scan::rewrite;
+use dolomedes_sink::{record::FILES_DIR, sink::files_below};
+use serde::Serialize;
+use url::Url;
+
+pub use self::folder::Folder;
+use self::{
+    folder::{Change, Content},
+    names::Name,
+};
+use crate::{
+    Progress,
+    index::{Body, Entry, Index},
+    text::Text,
+};
+
+/// The table of contents of a copy in Markdown. Its name takes the place of a URL in the journal.
+const LLMS: &str = "llms.txt";
+
+/// What a copy holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// Pages and their assets, with links between them.
+    Site,
+    /// The content of pages.
+    Markdown,
+    /// Files as they are, in one directory.
+    Files,
+}
+
+/// What an update has done.
+#[derive(Default, Serialize)]
+pub struct Update {
+    /// The files that the site has now, or had when it last answered.
+    pub files: u64,
+    /// Those that are new or changed.
+    pub written: u64,
+    /// The files of pages that the site has deleted.
+    pub removed: u64,
+    /// The paths that stay, although their URL has no such file any more.
+    pub kept: Vec<String>,
+    /// The paths that are not updated, because the user has changed them.
+    pub edited: Vec<String>,
+    /// The URLs that robots.txt disallows.
+    pub disallowed: Vec<String>,
+    /// The path to open first.
+    pub start: Option<String>,
+}
+
+struct Copier<'a> {
+    index: &'a Index,
+    folder: &'a Folder,
+    /// By URL, the one whose file it has.
+    owners: HashMap<&'a str, &'a str>,
+    /// The gone pages that other pages still link to.
+    linked: HashSet<&'a str>,
+}
+
+/// Writes the copy. Files are removed only if the crawl `is_complete`.
+pub fn update(
+    index: &Index,
+    folder: &mut Folder,
+    is_complete: bool,
+    progress: Progress<'_>,
+) -> anyhow::Result<Update> {
+    let (pages, owners) = choose(index, folder)?;
+    let mut copier = Copier { index, folder, owners, linked: HashSet::new() };
+    let mut update = Update::default();
+    let mut contents = String::new();
+    let mut gone = Vec::new();
+    for (entry, body) in pages {
+        let Some(path) = copier.path(entry) else { continue };
+        if entry.is_gone() || entry.redirect_to.is_some() {
+            gone.push((entry, body, path));
+            continue;
+        }
+        update.write(folder, &entry.url, path, &copier.content(body, path)?)?;
+        contents += &entry_in_contents(body, path);
+        progress(update.files);
+    }
+
+    // An outage may answer 404 for a whole site, or for a part of it.
+    let has_live_seed = index.entries.values().any(|entry| entry.is_seed && entry.is_live());
+    let may_remove =
+        is_complete && has_live_seed && gone.len() as u64 <= update.files && folder.form != Form::Files;
+    for (entry, body, path) in gone {
+        if may_remove && entry.is_gone() && !copier.linked.contains(&*entry.url) {
+            folder.remove(&entry.url).with_context(|| format!("cannot remove `{path}`"))?;
+            update.removed += 1;
+        } else {
+            update.kept.push(path.to_owned());
+            contents += &entry_in_contents(body, path);
+        }
+    }
+
+    let start = index.start.as_ref().and_then(|url| index.chain(url).next());
+    update.start = start.and_then(|entry| copier.path(entry)).map(str::to_owned);
+    if let Some(path) = folder.paths.get(LLMS)
+        && let Some(start) = start
+    {
+        let title = start.body.as_ref().and_then(|body| body.title.as_ref()).unwrap_or(&start.url);
+        let text = format!(
+            "# {}\n\n> The pages of <{}> as Markdown.\n\n## Pages\n\n{contents}",
+            markdown::escape(title),
+            start.url
+        );
+        update.write(folder, LLMS, path, &Content::Text(text))?;
+        update.start = Some(path.clone());
+    }
+    let disallowed = index.entries.values().filter(|entry| entry.error.as_deref() == Some("robots"));
+    update.disallowed = disallowed.map(|entry| entry.url.clone()).collect();
+
+    if is_complete {
+        remove_old_bodies(index)?;
+    }
+    folder.sync()?;
+    Ok(update)
+}
+
+fn entry_in_contents(body: &Body, path: &str) -> String {
+    format!("- [{}]({})\n", markdown::escape(body.title.as_deref().unwrap_or(path)), names::link(LLMS, path))
+}
+
+type Chosen<'a> = (Vec<(&'a Entry, &'a Body)>, HashMap<&'a str, &'a str>);
+
+/// Names the pages that get a file. `/` and `/index.html` share one if they have the same body.
+fn choose<'a>(index: &'a Index, folder: &mut Folder) -> anyhow::Result<Chosen<'a>> {
+    let (mut pages, mut owners) = Chosen::default();
+    let mut names = Vec::new();
+    let mut firsts = BTreeMap::new();
+    for entry in index.entries.values() {
+        let Some(body) = &entry.body else { continue };
+        if (entry.is_gone() || entry.redirect_to.is_some()) && !folder.has_own(&entry.url)? {
+            continue;
+        }
+        let url = Url::parse(&entry.url)?;
+        let name = match folder.form {
+            Form::Site => Name::of(&url, index.start.as_ref(), body.extension()),
+            Form::Markdown => Name::of(&url, index.start.as_ref(), "md"),
+            Form::Files => {
+                let in_url = percent_encoding::percent_decode_str(url.path()).decode_utf8_lossy();
+                let own = body
+                    .file_name
+                    .as_deref()
+                    .unwrap_or(&in_url)
+                    .rsplit(['/', '\\'])
+                    .find(|it| !it.is_empty());
+                Name::file(own.unwrap_or_default(), None, body.extension())
+            }
+        };
+
+        let mut owner = entry.url.as_str();
+        if !entry.is_gone() {
+            let first =
+                *firsts.entry((name.directories.join("/"), name.with(""), &body.digest)).or_insert(owner);
+            if !folder.paths.contains_key(owner) {
+                owner = first;
+            }
+        }
+        owners.insert(&entry.url, owner);
+        if owner == entry.url {
+            pages.push((entry, body));
+            names.push((owner, name));
+        }
+    }
+    if folder.form == Form::Markdown {
+        names.push((LLMS, Name::file(LLMS, None, "txt")));
+    }
+    folder.assign(names);
+    Ok((pages, owners))
+}
+
+#[expect(clippy::disallowed_methods, reason = "in the copy's own state, which nobody else writes to")]
+fn remove_old_bodies(index: &Index) -> anyhow::Result<()> {
+    let files = index.entries.values().filter_map(|entry| entry.body.as_ref()?.file.as_ref());
+    let needed: HashSet<_> = files.map(|file| index.out.join(file)).collect();
+    for path in files_below(&index.out.join(FILES_DIR))? {
+        if !needed.contains(&path) {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
+impl Update {
+    fn write(&mut self, folder: &Folder, url: &str, path: &str, content: &Content) -> anyhow::Result<()> {
+        self.files += 1;
+        match folder.write(url, path, content).with_context(|| format!("cannot write `{path}`"))? {
+            Change::Written => self.written += 1,
+            Change::Same => {}
+            Change::Edited => self.edited.push(path.to_owned()),
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Copier<'a> {
+    fn path(&self, entry: &Entry) -> Option<&'a str> {
+        self.folder.paths.get(*self.owners.get(&*entry.url)?).map(String::as_str)
+    }
+
+    /// The relative link from the file at `from`, if the copy has the target.
+    fn link(&mut self, from: &str, target: &Url) -> Option<String> {
+        let mut found = None;
+        for entry in self.index.chain(target) {
+            let Some(path) = self.path(entry) else { continue };
+            found = Some(path);
+            if entry.is_gone() {
+                self.linked.insert(&entry.url);
+            }
+            // Any other redirect may lead to a login or to the notice of an outage.
+            if !matches!(entry.status, Some(301 | 308)) {
+                break;
+            }
+        }
+        Some(names::link(from, found?) + &target[url::Position::AfterQuery..])
+    }
+
+    fn content(&mut self, body: &Body, path: &str) -> anyhow::Result<Content> {
+        let Some(file) = &body.file else {
+            let text = self.index.content(body)?;
+            return Ok(Content::Text(markdown::rewrite(&text, &mut |target| {
+                self.link(path, &Url::parse(target).ok()?)
+            })));
+        };
+        let text = if self.folder.form == Form::Site { Text::read(self.index, body)? } else { None };
+        let Some(text) = text else { return Ok(Content::File(self.index.out.join(file))) };
+
+        let mut relink = |reference: &str| {
+            if reference.is_empty() || reference.starts_with('#') || reference.starts_with("data:") {
+                return None;
+            }
+            let target =
+                text.resolve(reference).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
+            Some(self.link(path, &target).unwrap_or_else(|| target.into()))
+        };
+        let mut rewritten = match text.syntax {
+            Some(syntax) => rewrite::page(&text.decoded.text, syntax, &mut relink),
+            None => rewrite::style_sheet(&text.decoded.text, &mut relink),
+        };
+        // A file has no header to name its encoding, and this mark overrides what the text declares.
+        if !rewritten.is_ascii() {
+            rewritten.insert(0, '\u{feff}');
+        }
+        Ok(Content::Text(rewritten))
+    }
+}

@@ -1,0 +1,54 @@
+//! `crawl --save`: the result as one file.
+
+use std::path::PathBuf;
+
+use anyhow::anyhow;
+use dolomedes_crawl::config::CrawlConfig;
+use dolomedes_items::RuleVersion;
+use dolomedes_sink::sink::CurrentItems;
+use dolomedes_telemetry::notice;
+
+use super::running::Ended;
+use crate::cli::{
+    Exit, Usage, items,
+    progress::counter,
+    table::{Format, Rows, Table},
+};
+
+pub(super) struct Save {
+    path: PathBuf,
+    format: Format,
+    rules: Option<RuleVersion>,
+}
+
+impl Save {
+    pub(super) fn new(path: PathBuf, config: &CrawlConfig) -> anyhow::Result<Self> {
+        let rules = config.extract.rules.clone().map(RuleVersion::parse).transpose()?;
+        let format = Format::for_items(&path, rules.as_ref())?;
+        if let Some(dir) = std::path::absolute(&path)?.parent()
+            && !dir.is_dir()
+            && dir != config.job.out
+        {
+            return Err(Usage(anyhow!("--save: the directory `{}` does not exist", dir.display())).into());
+        }
+        Ok(Self { path, format, rules })
+    }
+
+    pub(super) fn write(&self, ended: &Ended) -> anyhow::Result<()> {
+        let (out, shown) = (&ended.summary.out, self.path.display());
+        if ended.exit(false) != Exit::Done || ended.summary.ok == 0 {
+            notice!("warning: `{shown}` is not written, because the crawl has stopped or failed");
+            return Ok(());
+        }
+        let (items, noun) = if self.rules.is_some() {
+            (CurrentItems::read(items::files_in(out)?, &mut counter("lines read"))?, "items")
+        } else {
+            let mut rows = Rows::new()?;
+            dolomedes_report::pages::each(out, |cells| rows.push("pages", cells))?;
+            (rows.finish()?, "pages")
+        };
+        Table { rules: self.rules.as_ref(), ..Table::new(self.format) }.write(&items, Some(&self.path))?;
+        notice!("{} {noun} in {shown}", items.count());
+        Ok(())
+    }
+}

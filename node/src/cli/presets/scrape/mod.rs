@@ -1,0 +1,188 @@
+//! `dolomedes scrape`: the content, links, items or a table of single pages.
+
+mod output;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, anyhow, bail};
+use dolomedes_crawl::{
+    config::{CrawlConfig, resolve},
+    crawl::{Scraper, SinglePage, failure_kind},
+    seeds::{SeedLine, SeedReader},
+};
+use dolomedes_document::outline;
+use dolomedes_items::RuleVersion;
+use dolomedes_netproto::fetch::FailureKind;
+use dolomedes_options::{CrawlOptions, redact};
+use dolomedes_rules::Request;
+use url::Url;
+
+use self::output::{Output, PageFormat};
+use super::{ATTEMPTS_HELP, Flags, counted};
+use crate::cli::{Exit, Usage, table::unless_closed};
+
+pub(in crate::cli) const FLAGS: Flags = Flags {
+    command: "scrape",
+    groups: "",
+    also: "out rules rules-text arg user-agent delay ignore-robots max-crawl-delay max-attempts retry-delay",
+    except: "hosts",
+    common: "out rules render",
+    helps: &[
+        ATTEMPTS_HELP,
+        ("out", "Write or replace this file; its extension chooses the format [default: standard output]"),
+        ("rules", "Print the items that this rule file extracts, without following its links"),
+        (
+            "json",
+            "Print JSON Lines: each page with its title, Markdown, links and metadata, or the rows of --table",
+        ),
+    ],
+};
+const MAX_URLS: usize = 10_000;
+/// The longest wait for a host, as after a `Retry-After`.
+const MAX_WAIT: Duration = Duration::from_secs(120);
+
+#[derive(clap::Args)]
+pub(in crate::cli) struct ScrapeArgs {
+    /// What to print of each page [default: markdown]
+    #[arg(long = "as", alias = "format", value_name = "FORMAT", conflicts_with_all = ["table", "rules", "rules_text", "json"])]
+    format: Option<PageFormat>,
+    /// In Markdown and text, keep the navigation, sidebars and footers
+    #[arg(long, conflicts_with_all = ["table", "rules", "rules_text"])]
+    whole_page: bool,
+    /// Print the Nth table of the page as CSV, counting from 1
+    #[arg(long, value_name = "N", conflicts_with_all = ["rules", "rules_text"])]
+    table: Option<std::num::NonZeroUsize>,
+    /// Treat the pages as requested for this rule
+    #[arg(long, value_name = "NAME")]
+    rule: Option<String>,
+    /// Exit with 3 if the result is incomplete
+    #[arg(long)]
+    strict: bool,
+    #[command(flatten)]
+    options: CrawlOptions,
+}
+
+pub(in crate::cli) fn run(mut args: ScrapeArgs) -> anyhow::Result<Exit> {
+    args.options = FLAGS.accept(args.options)?;
+    let mut options = CrawlOptions { out: None, ..args.options.clone() };
+    options.job.max_attempts.get_or_insert(3);
+    add_seed_file(&mut options).map_err(Usage)?;
+    let config = resolve::resolve(options).map_err(Usage)?;
+    let rules = config.extract.rules.clone().map(RuleVersion::parse).transpose()?.map(Arc::new);
+    if let Some(name) = &args.rule
+        && rules.iter().flat_map(|it| it.rules.names()).all(|known| known != name)
+    {
+        return Err(Usage(anyhow!("--rule needs --rules with a rule `{name}`")).into());
+    }
+    let output = Output::new(&args, rules, config.job.seeds.len() > 1)?;
+
+    let mut exit = Exit::Done;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    unless_closed(runtime.block_on(Box::pin(scrape_all(&args, &config, output))).map(|ended| exit = ended))?;
+    Ok(exit)
+}
+
+fn add_seed_file(options: &mut CrawlOptions) -> anyhow::Result<()> {
+    let Some(path) = options.seeds.take() else { return Ok(()) };
+    for line in SeedReader::open(&path)? {
+        match line? {
+            SeedLine::Url(_) if options.urls.len() >= MAX_URLS => {
+                bail!("`scrape` takes up to {MAX_URLS} URLs; use `crawl --max-depth 0`, which can resume")
+            }
+            SeedLine::Url(url) => options.urls.push(url.into()),
+            SeedLine::Bad(line) => bail!("{line}"),
+        }
+    }
+    Ok(())
+}
+
+async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output) -> anyhow::Result<Exit> {
+    config.extract.check_handlers().await.map_err(Usage)?;
+    if config.render.is_enabled {
+        config.render.pool.check().await.map_err(Usage)?;
+    }
+    let scraper = Scraper::for_seeds(config, |text| eprintln!("{text}")).map_err(Usage)?;
+    let request = Request { rules: Vec::from_iter(args.rule.clone()), ..Request::default() };
+    let total = config.job.seeds.len();
+    let mut failed = 0;
+    let mut is_complete = true;
+    for (done, seed) in config.job.seeds.iter().enumerate() {
+        let shown = redact::url(seed);
+        if total > 1 && !config.output.quiet {
+            eprintln!("{} of {total}: {shown}", done + 1);
+        }
+        let page = match fetch(&scraper, config, &Url::parse(seed)?, &request, output.rules()).await {
+            Ok(page) => output.add(page).await?.with_context(|| shown.clone()),
+            Err(error) => Err(error),
+        };
+        let page = match page {
+            Ok(page) => page,
+            Err(error) => {
+                eprintln!("dolomedes: {}", crate::cli::describe(&error));
+                failed += 1;
+                continue;
+            }
+        };
+
+        for text in page.diagnostics.texts() {
+            eprintln!("warning: {shown}: {text}");
+        }
+        let html = String::from_utf8_lossy(&page.input.body);
+        let is_shell = page.render.is_none() && outline::scripts(&html).is_some() && outline::is_bare(&html);
+        if is_shell {
+            eprintln!(
+                "warning: {shown} has scripts but almost no text; if it needs JavaScript, pass --render always"
+            );
+        }
+        is_complete &= !is_shell && !page.input.truncated && !page.diagnostics.has_loss();
+    }
+
+    // A failure must not replace the last good file with an empty one.
+    if failed < total {
+        is_complete &= output.finish()?;
+    }
+    if failed > 0 && total > 1 {
+        eprintln!("incomplete: {failed} of {} failed", counted(total, "page"));
+    }
+    Ok(if failed > 0 {
+        Exit::Failed
+    } else if args.strict && !is_complete {
+        Exit::Incomplete
+    } else {
+        Exit::Done
+    })
+}
+
+/// Fetches a page, and tries again after an error that may pass.
+async fn fetch(
+    scraper: &Scraper,
+    config: &CrawlConfig,
+    url: &Url,
+    request: &Request,
+    rules: Option<&Arc<RuleVersion>>,
+) -> anyhow::Result<SinglePage> {
+    let mut delay = Duration::from_millis(config.run.retry_delay_ms).min(MAX_WAIT);
+    let mut attempts = 0;
+    loop {
+        let deadline =
+            tokio::time::Instant::now() + MAX_WAIT + Duration::from_millis(config.run.delay_ms) * 2;
+        let (error, may_pass) = match scraper.fetch(url.clone(), request.clone(), rules, deadline).await {
+            Ok(page) if page.status.is_success() => return Ok(page),
+            Ok(page) => (
+                anyhow!("{} has status {}", page.input.url, page.status),
+                matches!(page.status.as_u16(), 408 | 429 | 500 | 502..=504),
+            ),
+            Err(error) => {
+                let may_pass = failure_kind(&error) == Some(FailureKind::Reset);
+                (error, may_pass)
+            }
+        };
+        attempts += 1;
+        if !may_pass || attempts >= config.run.max_attempts {
+            return Err(error);
+        }
+        eprintln!("{error}; trying again");
+        tokio::time::sleep(delay).await;
+        delay = MAX_WAIT.min(delay * 3);
+    }
+}

@@ -1,0 +1,95 @@
+"""`download`."""
+
+import json
+import re
+from urllib.parse import unquote
+
+from kit import Gate, Response, Site, contains, html, links, redirect
+from render.harness import LOCAL, QUICK
+from tasks.harness import Folder
+
+PNG = Response(b"\x89PNG\r\n\x1a\n", "image/png")
+
+
+def download(folder, site, *options, code=0):
+    return json.loads(folder.fetch("download", site.url(), "-o", "copy", "--json", *options, code=code).stdout)
+
+
+def targets(page):
+    return [page.parent / unquote(link.partition("#")[0]) for link in re.findall(r'(?:href=|src=|url\()"([^"]+)"', page.read_text())]
+
+
+def test_every_link_and_asset_leads_to_its_own_file_inside_the_copy():
+    folder, cdn = Folder(), Site({"/s": Response("p { background: url(i.png) }", "text/css"), "/i.png": PNG})
+    paths = ["/a", "/a/b", "/A", "/a.html", "/a?x=1", "/a?x=/../..", "/..%2F..%2Fup", "/.git/config", "/linked/x", "/mine.html", "/%00", "/raw", "/raw/x"]
+    paths += ["/" + "%C3%A9" * 300 + end for end in "12"]
+    site = Site(default=lambda it: html(f"<p>{it.path}{it.query and '?'}{it.query}</p><img src=/i.png>", it.url))
+    site.routes |= {"/robots.txt": Response(), "/i.png": PNG, "/raw": Response("<p>/raw</p>"), "/old": redirect("/a/b")}
+    site.routes["/"] = html(links(*paths, "/old#end") + f"<link rel=stylesheet href={cdn.url('/s', 'cdn.test')}>")
+    (folder.path / "copy").mkdir()
+    (folder.path / "copy/linked").symlink_to(folder.temporary)
+    (folder.path / "copy/mine.html").write_text("mine")
+
+    download(folder, site, "--strict")
+    *pages, sheet = targets(folder.path / "copy/index.html")
+    assert [re.search("<p>(.*?)</p>", page.read_text())[1] for page in pages] == [*paths, "/a/b"]
+    assert {image.read_bytes() for page in [*pages, sheet] for image in targets(page)} == {PNG.body}
+    assert all(name.startswith("copy/") and "/." not in name for name in folder.files())
+    assert folder.files()["copy/mine.html"] == b"mine"
+    assert not list(folder.temporary.iterdir())
+    assert download(folder, site)["written"] == 0
+
+
+def test_a_later_run_updates_the_copy_and_an_outage_deletes_nothing():
+    folder = Folder()
+    pages = {f"/{name}": html(name, name) for name in ["changed", "edited", "deleted", "gone", "linked"]}
+    site = Site({"/": html(links(*pages)), **pages})
+    download(folder, site)
+    before = folder.files("copy")
+    site.routes.clear()
+    assert not download(folder, site, code=None)["complete"]
+    assert folder.files("copy") == before
+
+    (folder.path / "copy/edited.html").write_text("mine")
+    (folder.path / "copy/deleted.html").unlink()
+    site.routes |= {"/": html(links("/linked", "/new")), "/deleted": pages["/deleted"]}
+    site.routes |= {f"/{name}": html("fresh", name) for name in ["changed", "edited", "new"]}
+    update = download(folder, site)
+    files = folder.files("copy")
+    assert (update["edited"], update["kept"], update["removed"]) == (["edited.html"], ["linked.html"], 1)
+    assert sorted(files) == [f"{name}.html" for name in ["changed", "deleted", "edited", "index", "linked", "new"]]
+    assert b"fresh" in files["changed.html"]
+    assert files["edited.html"] == b"mine"
+
+
+def test_it_resumes_after_a_kill():
+    folder, gate = Folder(), Gate(html("Late"))
+    site = Site({"/": html(links("/late")), "/late": gate})
+    child = folder.start("download", site.url(), "-o", "copy", *LOCAL, *QUICK)
+    gate.wait()
+    child.kill()
+    site.routes["/late"] = Response("<p>Grüße".encode("latin-1"), "text/html; charset=iso-8859-1")
+    download(folder, site, "--strict")
+    assert folder.files("copy")["late.html"] == "\ufeff<p>Grüße".encode()
+    assert len(site.requests("/")) == 1
+
+
+def test_markdown():
+    folder = Folder()
+    site = Site({"/": html("<p>See <a href=/docs/a.html#x>this</a>.", "Home"), "/docs/a.html": html("<p>Go <a href=/>back</a>.", "A [1]")})
+    download(folder, site, "--as", "markdown")
+    files = folder.files("copy")
+    contains(files.pop("llms.txt").decode(), "# Home\n", "- [A \\[1\\]](docs/a.md)\n")
+    assert files == {"index.md": b"See [this](docs/a.md#x).\n", "docs/a.md": b"Go [back](../index.md).\n"}
+
+
+def test_files_of_one_type():
+    def pdf(text, name=""):
+        return Response(b"%PDF-" + text, "application/pdf", headers={"Content-Disposition": f"attachment; {name}"})
+
+    folder, cdn, large = Folder(), Site({"/c.pdf": pdf(b"c")}), bytes(range(256)) * 100_000
+    routes = {"/1/a.pdf": pdf(b"1"), "/2/a.pdf": pdf(large), "/get": pdf(b"g", "filename*=UTF-8''..%2F%C3%9Cber.pdf")}
+    site = Site({"/": html(links(*routes, cdn.url("/c.pdf", "cdn.test")) + "<img src=i.png>"), **routes})
+    download(folder, site, "--type", "pdf", "--strict")
+    assert {name: len(body) - 5 for name, body in folder.files("copy").items()} == {"a.pdf": 1, "a-2.pdf": len(large), "Über.pdf": 1, "c.pdf": 1}
+    assert not site.requests("/i.png")
