@@ -218,6 +218,8 @@ impl Round {
             let old = old.map(|old| self.pages.at(old.offset)).transpose()?.filter(is_live);
             let (change, diff) = match (old, is_live(&new)) {
                 (None, false) => continue,
+                // Its earlier record may have been rotated away.
+                (None, true) if new.change.as_deref() == Some("changed") => ("changed", None),
                 (None, true) => ("new", None),
                 (Some(_), false) => ("gone", None),
                 (Some(old), true) => match old.content.zip(new.content) {

@@ -128,12 +128,25 @@ pub(super) fn latest(
     progress: Progress<'_>,
 ) -> anyhow::Result<(HashMap<u64, u64>, u64)> {
     let mut latest = HashMap::new();
+    let mut confirmed = HashMap::new();
+    let mut served = HashMap::new();
     let unreadable = file.each(|offset, record: Record| {
-        let time = record.time();
-        let rank =
-            (if record.status == Some(304) && record.error.is_none() { i64::MIN } else { time }, offset);
-        latest.entry(record.key()).and_modify(|last| *last = rank.max(*last)).or_insert(rank);
+        let note = |newest: &mut HashMap<u64, (i64, u64)>, time| {
+            let rank = (time, offset);
+            newest.entry(record.key()).and_modify(|last| *last = rank.max(*last)).or_insert(rank);
+        };
+        let is_confirmation = record.status == Some(304) && record.error.is_none();
+        note(&mut latest, if is_confirmation { i64::MIN } else { record.time() });
+        if record.error.is_none() {
+            note(if is_confirmation { &mut confirmed } else { &mut served }, record.time());
+        }
         progress("URLs read", latest.len());
     })?;
+    // A 304 also ends a failure in between.
+    for (url, rank) in confirmed {
+        if let Some(last) = latest.get_mut(&url).filter(|last| **last < rank) {
+            *last = *served.get(&url).unwrap_or(&rank);
+        }
+    }
     Ok((latest.into_iter().map(|(url, (_, offset))| (url, offset)).collect(), unreadable))
 }

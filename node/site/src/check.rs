@@ -221,7 +221,7 @@ fn verdict(entry: &Entry, error: &str) -> Option<Verdict> {
         "status_404" | "status_410" | "dns" | "connect" | "tls" | "invalid_url" => Verdict::Broken,
         "robots" | "robots_unreachable" | "challenge" | "login_failed" | "host_blocked"
         | "refused_address" | "refused_port" | "proxy" => Verdict::Unverified,
-        "status_401" | "status_403" | "status_429" => Verdict::Unverified,
+        "status_401" | "status_403" | "status_405" | "status_429" => Verdict::Unverified,
         // Other sites turn crawlers away in many ways, and their outages are not the user's to repair.
         _ if entry.is_external => Verdict::Unverified,
         _ => Verdict::Broken,

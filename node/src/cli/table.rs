@@ -179,3 +179,15 @@ pub(super) fn replace(
     staged.persist(&path)?;
     Ok(dolomedes_storage::file::sync(dir)?)
 }
+
+/// Refuses an output file that the command also reads.
+pub(super) fn check_not_input(output: &Path, inputs: [&Option<std::path::PathBuf>; 2]) -> Result<(), Usage> {
+    let Ok(output) = output.canonicalize() else { return Ok(()) };
+    if inputs.into_iter().flatten().any(|input| input.canonicalize().is_ok_and(|input| input == output)) {
+        return Err(Usage(anyhow!(
+            "`{}` is an input of this command; choose another file for the result",
+            output.display()
+        )));
+    }
+    Ok(())
+}

@@ -61,7 +61,7 @@ def test_an_item_is_not_deleted_if_it_moves_to_a_page_that_one_node_misses():
         if request.path == "/a/moved":
             first.append(next(node for node in cluster.nodes if node.has_sent(request)))
         if request.path in place and (not first or first[-1] is not first[0]):
-            return html("<title>Wanderer</title>")
+            return html("It moves", "Wanderer")
         return NOT_FOUND if request.path in ("/a/4", "/a/moved") else truth(request)
 
     cluster("job", "submit", "--name", "a", "--seed", Site(default=answer).url(), *LOCAL, "--delay", "0", "--rules", rule_file({**TITLES, "key": ["title"]}))

@@ -89,10 +89,10 @@ def test_a_terminal_is_asked_before_seeds_join_another_crawl(answer):
 
 
 @pytest.mark.parametrize("start", ["/", "/product/0"])
-@pytest.mark.parametrize("former", ["<del><span class=amount>$99.00</span></del>", "<s><span class=amount>$99.00</span></s>"])
-def test_a_draft_gives_each_product_once_with_its_current_price(start, former):
+@pytest.mark.parametrize("sale", ["<del><span class=amount>$99.00</span></del> <ins>{}</ins>", "<s><span class=amount>$99.00</span></s> {}"])
+def test_a_draft_gives_each_product_once_with_its_current_price(start, sale):
     def price(n):
-        return f"{former * (n == 6)} <span class=amount>${20.5 + n:.2f}</span>"
+        return (sale if n == 6 else "{}").format(f"<span class=amount>${20.5 + n:.2f}</span>")
 
     def cards(numbers):
         return "<ul>" + "".join(f"<li class=card><a href=/product/{n}><h2>Desk {n}</h2></a>{price(n)}</li>" for n in numbers) + "</ul>"

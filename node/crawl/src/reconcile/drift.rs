@@ -33,9 +33,12 @@ pub(super) struct Counts {
 pub(super) struct Baseline {
     #[prost(btree_map = "string, message", tag = "1")]
     pub rules: BTreeMap<String, RuleBaseline>,
-    /// The most entries that the listings have repeated in a sound round.
+    /// The most entries that the listings have repeated in two sound rounds in a row, since the last without any.
     #[prost(uint64, optional, tag = "2")]
     pub repeated: Option<u64>,
+    /// Those of the last sound round.
+    #[prost(uint64, tag = "3")]
+    pub last_repeated: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -5,7 +5,11 @@ use std::collections::{BTreeSet, HashSet};
 
 use dolomedes_raft::command::shortfalls::Shortfall;
 
-use super::{census::{Census, NEW_PAGE_VISITS, State}, listings::Listings, reach::Root};
+use super::{
+    census::{Census, NEW_PAGE_VISITS, State},
+    listings::Listings,
+    reach::Root,
+};
 use crate::model::shortfall::Kind;
 
 /// What a scan of the keys has found.
@@ -24,7 +28,7 @@ impl Absences {
     pub(super) fn pages_to_read_again(&self, census: &Census, has_peers: bool) -> Vec<u64> {
         let mut pages = Vec::new();
         let mut affected = BTreeSet::new();
-let mut affects_all = false;
+        let mut affects_all = false;
         for &owner in &self.owners {
             let page = census.page(owner).filter(|page| census.reach(page).is_some());
             match (census.listings.position(owner), page) {
@@ -38,17 +42,20 @@ let mut affects_all = false;
         }
 
         // A missing item may have moved to a page that one node does not see.
-let may_be_hidden = has_peers && !self.owners.is_empty();
-if may_be_hidden {
-for page in &census.pages {
-let is_new_404 = page.state == State::NotFound && page.streak <= NEW_PAGE_VISITS;
-if is_new_404 && page.root == Some(Root::Seed) && page.repeats == 0 && !page.is_post { pages.push(short(page.id)); }
-}
-}
+        let may_be_hidden = has_peers && !self.owners.is_empty();
+        if may_be_hidden {
+            for page in &census.pages {
+                let is_new_404 = page.state == State::NotFound && page.streak <= NEW_PAGE_VISITS;
+                if is_new_404 && page.root == Some(Root::Seed) && page.repeats == 0 && !page.is_post {
+                    pages.push(short(page.id));
+                }
+            }
+        }
 
-for (position, listing) in census.listings.all.iter().enumerate() {
+        for (position, listing) in census.listings.all.iter().enumerate() {
             let is_affected = affects_all || affected.contains(&position);
-            let is_doubted = may_be_hidden || is_affected && listing.repeated > 0
+            let is_doubted = may_be_hidden
+                || is_affected && listing.repeated > 0
                 || listing.has_shifted && !self.owners.is_empty();
             if (is_doubted || listing.deficit.is_some()) && !listing.is_reread && !listing.is_post {
                 pages.extend(&listing.pages);

@@ -109,7 +109,13 @@ pub(super) async fn run(
             held.extend(census.counts.keys().cloned());
         }
         None if absences.has_disallowed => held.extend(census.counts.keys().cloned()),
-        None => *usual_repeats = repeated.max(*usual_repeats),
+        None if census.doubts.hide_pages() || census.listings.all.is_empty() => {}
+        None => {
+            // Pinned entries are repeated in every round, unlike those of one unstable night.
+            let lasting = repeated.min(std::mem::replace(&mut baseline.last_repeated, repeated));
+            *usual_repeats =
+                if repeated == 0 || own.run.accept_gone { repeated } else { lasting.max(*usual_repeats) };
+        }
     }
 
     pass.warn_of_rules_without_results(&census);

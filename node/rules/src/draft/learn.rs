@@ -248,7 +248,10 @@ fn find(page: &Page<'_>, each: Option<&str>, block: usize, example: &Example<'_>
             each.is_none()
                 && example.is_amount()
                 && (candidate.rank >= Rank::Hidden
-                    || candidate.css.as_ref().is_some_and(|css| repeated.contains(css)))
+                    || candidate
+                        .css
+                        .as_ref()
+                        .is_some_and(|css| repeated.contains(css) || css.contains(" > ")))
         };
         let filled = |at: usize| rows.iter().filter(|row| !is_missing(&row[at])).count();
         let fitting = (0..fields.len())

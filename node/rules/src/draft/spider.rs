@@ -139,6 +139,11 @@ fn avoid_struck_out(rule: &mut Rule, page: &Page<'_>) {
         else {
             continue;
         };
+        // A reduced price is often wrapped in a further element.
+        let css = match css.rsplit_once(" > ") {
+            Some((outer, inner)) if inner.contains('.') => format!("{outer} {inner}"),
+            _ => css.to_owned(),
+        };
         let guarded = format!("css: '{css}{NOT_STRUCK_OUT}'{options}");
 
         let filled = |rule: &Rule| {

@@ -54,6 +54,9 @@ pub struct Update {
     pub disallowed: Vec<String>,
     /// The path to open first.
     pub start: Option<String>,
+    /// Whether the start page or most others answer with a 404 or a redirect now.
+    #[serde(skip)]
+    pub is_outage: bool,
 }
 
 struct Copier<'a> {
@@ -63,6 +66,8 @@ struct Copier<'a> {
     owners: HashMap<&'a str, &'a str>,
     /// The gone pages that other pages still link to.
     linked: HashSet<&'a str>,
+    /// Whether the site works, so that its redirects and 404s are believed.
+    is_sound: bool,
 }
 
 /// Writes the copy. Files are removed only if the crawl `is_complete`.
@@ -73,8 +78,17 @@ pub fn update(
     progress: Progress<'_>,
 ) -> anyhow::Result<Update> {
     let (pages, owners) = choose(index, folder)?;
-    let mut copier = Copier { index, folder, owners, linked: HashSet::new() };
-    let mut update = Update::default();
+    // An outage may answer 404 or redirect for a whole site, or for a part of it.
+    let missing = pages
+        .iter()
+        .filter(|(entry, _)| {
+            entry.is_gone() || !matches!(entry.status, Some(301 | 308)) && entry.redirect_to.is_some()
+        })
+        .count();
+    let is_sound =
+        index.entries.values().any(|entry| entry.is_seed && entry.is_live()) && 2 * missing <= pages.len();
+    let mut copier = Copier { index, is_sound, folder, owners, linked: HashSet::new() };
+    let mut update = Update { is_outage: !is_sound && missing > 0, ..Update::default() };
     let mut contents = String::new();
     let mut gone = Vec::new();
     for (entry, body) in pages {
@@ -88,12 +102,12 @@ pub fn update(
         progress(update.files);
     }
 
-    // An outage may answer 404 for a whole site, or for a part of it.
-    let has_live_seed = index.entries.values().any(|entry| entry.is_seed && entry.is_live());
-    let may_remove =
-        is_complete && has_live_seed && gone.len() as u64 <= update.files && folder.form != Form::Files;
+    let may_remove = is_complete && is_sound && folder.form != Form::Files;
     for (entry, body, path) in gone {
-        if may_remove && entry.is_gone() && !copier.linked.contains(&*entry.url) {
+        if may_remove
+            && (entry.is_gone() || copier.has_moved(entry, body))
+            && !copier.linked.contains(&*entry.url)
+        {
             folder.remove(&entry.url).with_context(|| format!("cannot remove `{path}`"))?;
             update.removed += 1;
         } else {
@@ -159,7 +173,7 @@ fn choose<'a>(index: &'a Index, folder: &mut Folder) -> anyhow::Result<Chosen<'a
         };
 
         let mut owner = entry.url.as_str();
-        if !entry.is_gone() {
+        if !entry.is_gone() && entry.redirect_to.is_none() {
             let first =
                 *firsts.entry((name.directories.join("/"), name.with(""), &body.digest)).or_insert(owner);
             if !folder.paths.contains_key(owner) {
@@ -208,6 +222,17 @@ impl<'a> Copier<'a> {
         self.folder.paths.get(*self.owners.get(&*entry.url)?).map(String::as_str)
     }
 
+    /// Whether the copy has the page under its new address.
+    fn has_moved(&self, entry: &Entry, body: &Body) -> bool {
+        let target = self
+            .index
+            .chain(&body.url)
+            .last()
+            .filter(|it| it.is_live() && self.path(it).is_some() && self.path(it) != self.path(entry));
+        matches!(entry.status, Some(301 | 308))
+            && target.and_then(|it| it.body.as_ref()).is_some_and(|it| it.title == body.title)
+    }
+
     /// The relative link from the file at `from`, if the copy has the target.
     fn link(&mut self, from: &str, target: &Url) -> Option<String> {
         let mut found = None;
@@ -218,7 +243,7 @@ impl<'a> Copier<'a> {
                 self.linked.insert(&entry.url);
             }
             // Any other redirect may lead to a login or to the notice of an outage.
-            if !matches!(entry.status, Some(301 | 308)) {
+            if !self.is_sound && !matches!(entry.status, Some(301 | 308)) {
                 break;
             }
         }

@@ -1,5 +1,6 @@
 //! `crawl --save`: the result as one file.
 
+use crate::cli::table::check_not_input;
 use std::path::PathBuf;
 
 use anyhow::anyhow;
@@ -24,6 +25,7 @@ pub(super) struct Save {
 impl Save {
     pub(super) fn new(path: PathBuf, config: &CrawlConfig) -> anyhow::Result<Self> {
         let rules = config.extract.rules.clone().map(RuleVersion::parse).transpose()?;
+        check_not_input(&path, [&config.seed_file, &config.extract.rules_file])?;
         let format = Format::for_items(&path, rules.as_ref())?;
         if let Some(dir) = std::path::absolute(&path)?.parent()
             && !dir.is_dir()

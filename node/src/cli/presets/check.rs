@@ -1,5 +1,6 @@
 //! `dolomedes check`: the broken links and anchors of a site.
 
+use crate::cli::crawl::running::Ended;
 use std::io::{self, Write};
 
 use dolomedes_crawl::{config::Preset, crawl::End, status::completeness};
@@ -56,31 +57,46 @@ pub(in crate::cli) fn run(CheckArgs { strict, options }: CheckArgs) -> anyhow::R
     config.run.reach.preset = Some(Preset::Check);
     let (rules, is_json) = (super::canonical_rules(&config), config.output.json);
 
-    Run::default().crawl(config, |ended| {
-let index = Index::read(&ended.summary.out, rules)?;
-let findings = check::run(&index, &mut counter("pages checked"))?;
-let mut list = ended.watch.completeness();
-list.shortfalls.retain(|it| findings.pages == 0 || HIDING.contains(&&*it.kind));
-let is_whole = list.shortfalls.is_empty() && ended.summary.end == End::Finished;
-let checked = Checked { findings: &findings, complete: is_whole && findings.unverified.is_empty(), shortfalls: &list.shortfalls };
-unless_closed(print(&checked, is_json))?;
+    Run::default()
+        .crawl(config, |ended| conclude(&ended, &Index::read(&ended.summary.out, rules)?, is_json, strict))
+}
 
-let exit = match super::exit(&ended, false) {
-Exit::Done if !findings.broken.is_empty() || findings.pages == 0 => Exit::Failed,
-Exit::Done if strict && !checked.complete => Exit::Incomplete,
-exit => exit,
-};
-if !findings.skipped.is_empty() {
-eprintln!("not requested, because of an option, nofollow, a trap or a possible action: {} (--json lists them)", counted(findings.skipped.len(), "link"));
-}
-eprint!("{} on {}: {} broken, {} not verified", counted(findings.links, "link"), counted(findings.pages, "page"), findings.broken.len(), findings.unverified.len());
-if !is_whole {
-list.complete = Some(false);
-eprint!("{}", completeness::text_with(&list, &Default::default(), "it again", "it again"));
-}
-eprintln!();
-Ok(exit)
-})
+fn conclude(ended: &Ended, index: &Index, is_json: bool, strict: bool) -> anyhow::Result<Exit> {
+    let findings = check::run(index, &mut counter("pages checked"))?;
+    let mut list = ended.watch.completeness();
+    list.shortfalls.retain(|it| findings.pages == 0 || HIDING.contains(&&*it.kind));
+    let is_whole = list.shortfalls.is_empty() && ended.summary.end == End::Finished;
+    let checked = Checked {
+        findings: &findings,
+        complete: is_whole && findings.unverified.is_empty(),
+        shortfalls: &list.shortfalls,
+    };
+    unless_closed(print(&checked, is_json))?;
+
+    let exit = match super::exit(ended, false) {
+        Exit::Done if !findings.broken.is_empty() || findings.pages == 0 => Exit::Failed,
+        Exit::Done if strict && !checked.complete => Exit::Incomplete,
+        exit => exit,
+    };
+    if !findings.skipped.is_empty() {
+        eprintln!(
+            "not requested, because of an option, nofollow, a trap or a possible action: {} (--json lists them)",
+            counted(findings.skipped.len(), "link")
+        );
+    }
+    eprint!(
+        "{} on {}: {} broken, {} not verified",
+        counted(findings.links, "link"),
+        counted(findings.pages, "page"),
+        findings.broken.len(),
+        findings.unverified.len()
+    );
+    if !is_whole {
+        list.complete = Some(false);
+        eprint!("{}", completeness::text_with(&list, &Default::default(), "it again", "it again"));
+    }
+    eprintln!();
+    Ok(exit)
 }
 
 fn print(checked: &Checked<'_>, is_json: bool) -> anyhow::Result<()> {

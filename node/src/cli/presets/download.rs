@@ -1,5 +1,6 @@
 //! `dolomedes download`: a site, its text or its files in a folder.
 
+use dolomedes_netproto::wire::v1::Shortfall;
 use std::{io::Write as _, path::Path};
 
 use anyhow::{Context as _, anyhow};
@@ -108,17 +109,24 @@ pub(in crate::cli) fn run(
         let update = copy::update(&index, &mut folder, is_complete, &mut counter("files written"))
             .with_context(|| format!("in `{}`", root.display()))?;
         warn(&update);
+let mut completeness = ended.watch.completeness();
+if update.is_outage {
+completeness.complete = Some(false);
+completeness.shortfalls.push(Shortfall { kind: "gone_held".to_owned(), count: update.kept.len() as u64,
+cause: "the start page or most others now answer with a 404 or a redirect, so their files are kept".to_owned(),
+remedy: "wait until the site works again, or if it is meant to stay so, run once with --fresh".to_owned(), ..Shortfall::default() });
+}
         let text = match is_json {
             true => serde_json::to_string(&Summary {
                 end: ended.summary.end,
                 update: &update,
-                completeness: ended.watch.completeness(),
+                completeness,
                 omissions: ended.watch.omissions(),
             })?,
-            false => headline(&update, &root) + &super::verdict(&ended),
+            false => headline(&update, &root) + &super::verdict(&ended, &completeness),
         };
         writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-        Ok(super::exit(&ended, strict))
+        Ok(match super::exit(&ended, strict) { Exit::Done if strict && update.is_outage => Exit::Incomplete, exit => exit })
     })
 }
 

@@ -120,7 +120,11 @@ pub(in crate::cli) fn run(MapArgs { quick, strict, options }: MapArgs) -> anyhow
         if printer.disallowed > 0 {
             eprintln!("robots.txt disallows {}", counted(printer.disallowed, "further URL"));
         }
-        eprintln!("{}{}", counted(printer.printed.len(), "URL"), super::verdict(&ended));
+        eprintln!(
+            "{}{}",
+            counted(printer.printed.len(), "URL"),
+            super::verdict(&ended, &ended.watch.completeness())
+        );
         Ok(super::exit(&ended, strict))
     })
 }

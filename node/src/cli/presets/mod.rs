@@ -130,13 +130,8 @@ fn canonical_rules(config: &CrawlConfig) -> CanonicalRules {
 }
 
 /// The crawl's verdict, on lines of its own.
-fn verdict(ended: &Ended) -> String {
-    let text = completeness::text_with(
-        &ended.watch.completeness(),
-        &ended.watch.omissions(),
-        "it again",
-        "it again",
-    );
+fn verdict(ended: &Ended, list: &dolomedes_netproto::wire::v1::ShortfallList) -> String {
+    let text = completeness::text_with(list, &ended.watch.omissions(), "it again", "it again");
     match ended.summary.end {
         End::BudgetReached => {
             format!("\nbudget reached, with {} still queued{text}", counted(ended.summary.queued, "URL"))

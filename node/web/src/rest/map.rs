@@ -75,7 +75,11 @@ impl Links {
         let is_on_site =
             host(&url) == host(&self.site) || domain.is_some() && registrable_domain(&url) == domain;
         let text = url.as_str().to_lowercase();
-        let is_below = !self.is_section || url.path().starts_with(section(&self.site));
+        let is_below = !self.is_section
+            || url
+                .path()
+                .strip_prefix(section(&self.site))
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         if is_on_site
             && is_below
             && self.search.iter().all(|word| text.contains(word))
@@ -93,7 +97,14 @@ impl Links {
 /// The start of the paths in the section of a page.
 fn section(page: &Url) -> &str {
     match page.path().rsplit_once('/') {
-        Some((directory, name)) if name.is_empty() || name.contains('.') => directory,
+        Some((directory, name))
+            if name.is_empty()
+                || name
+                    .rsplit_once('.')
+                    .is_some_and(|(_, extension)| extension.starts_with(char::is_alphabetic)) =>
+        {
+            directory
+        }
         _ => page.path(),
     }
 }

@@ -109,6 +109,7 @@ pub(super) fn map_request() -> Value {
         "limit": count(1),
         "sitemap": one_of(&["include", "skip", "only"]),
         "includeSubdomains": flag(),
+        "filterByPath": flag(),
         "ignoreQueryParameters": flag(),
         "search": text(),
         "timeout": count(1),

@@ -1,5 +1,6 @@
 //! What `scrape` makes of its pages, and where that goes.
 
+use crate::cli::table::check_not_input;
 use std::{
     collections::HashSet,
     io::{self, IsTerminal as _, Seek as _, Write as _},
@@ -60,6 +61,9 @@ impl Output {
         has_many_pages: bool,
     ) -> anyhow::Result<Self> {
         let path = args.options.out.clone().filter(|path| path.as_os_str() != "-");
+        if let Some(path) = &path {
+            check_not_input(path, [&args.options.seeds, &args.options.job.rules])?;
+        }
         let of_file = path.as_deref().map(|path| Format::for_items(path, rules.as_deref())).transpose();
         let (wanted, format) = if let Some(rules) = rules {
             (Wanted::Items(rules), of_file?.or(Some(Format::Jsonl)))
@@ -79,6 +83,12 @@ impl Output {
         } else {
             let by_extension = || PageFormat::from_str(path.as_ref()?.extension()?.to_str()?, true).ok();
             let format = args.format.or(args.options.json.then_some(PageFormat::Json)).or_else(by_extension);
+            if format.is_none() && path.as_ref().is_some_and(|path| path.extension().is_some()) {
+                return Err(Usage(anyhow!(
+                    "the extension of -o names no format; use .md, .txt, .html or .json, or add --as"
+                ))
+                .into());
+            }
             (Wanted::Pages(format.unwrap_or(PageFormat::Markdown)), None)
         };
         Ok(Self {
