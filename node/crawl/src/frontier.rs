@@ -56,7 +56,19 @@ pub struct Shared {
     pub hosts: Option<SharedHosts>,
     /// The node's zone, for the records. Empty if it has none.
     pub zone: Arc<str>,
+    /// Present for a run.
+    pub items: Option<ReadItems>,
 }
+
+/// Collects the item lines of the job with this name from all nodes.
+pub type ReadItems = Arc<
+    dyn Fn(
+            String,
+        )
+            -> futures_util::future::BoxFuture<'static, anyhow::Result<dolomedes_sink::sink::heal::ItemLines>>
+        + Send
+        + Sync,
+>;
 
 /// The job that a shard belongs to.
 #[derive(Debug)]
@@ -186,7 +198,7 @@ impl Frontier {
     }
 
     /// A read for reconciliation. `None` if the queue does not exist.
-    pub(crate) async fn survey(&self, survey: Survey) -> anyhow::Result<Option<Surveyed>> {
+    pub async fn survey(&self, survey: Survey) -> anyhow::Result<Option<Surveyed>> {
         let query = |name: &str| Query { survey: Some(survey), ..Query::of(name) };
         let report = match self {
             Self::Embedded(group) => {

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use anyhow::{anyhow, bail, ensure};
-use chrono::DateTime;
-use chrono_tz::{TZ_VARIANTS, Tz};
+use chrono::{DateTime, Utc};
+use chrono_tz::{GapInfo, TZ_VARIANTS, Tz};
 use croner::parser::{CronParser, Seconds, Year};
 
 use crate::{JobOptions, redact::excerpt, units};
@@ -65,7 +65,15 @@ impl Cron {
     pub fn next_after(&self, unix_ms: u64) -> Option<u64> {
         let time = DateTime::from_timestamp(i64::try_from(unix_ms / 1_000).ok()?, 0)?;
         let next = self.parsed.find_next_occurrence(&time.with_timezone(&self.zone), false).ok()?;
-        u64::try_from(next.timestamp_millis()).ok()
+        u64::try_from(self.next_in_gap(time, next.to_utc()).timestamp_millis()).ok()
+    }
+
+    /// The end of a daylight-saving gap after `time` that swallows a run, if that is before `next`.
+    fn next_in_gap(&self, time: DateTime<Utc>, next: DateTime<Utc>) -> DateTime<Utc> {
+        let on_the_wall = time.with_timezone(&self.zone).naive_local().and_utc();
+        let wanted = self.parsed.find_next_occurrence(&on_the_wall, false).ok();
+        let end = wanted.and_then(|wanted| GapInfo::new(&wanted.naive_utc(), &self.zone)?.end);
+        end.map(|end| end.to_utc()).filter(|end| *end > time).map_or(next, |end| end.min(next))
     }
 }
 
@@ -113,6 +121,8 @@ mod tests {
             ("30 2 * * *", "Europe/Berlin", "2027-03-27T12:00:00Z", ["03-28T01:00", "03-29T00:30"]),
             ("30 2 * * *", "Europe/Berlin", "2027-10-30T12:00:00Z", ["10-31T00:30", "11-01T01:30"]),
             ("30 2 * * *", "Europe/Berlin", "2027-10-31T01:10:00Z", ["11-01T01:30", "11-02T01:30"]),
+            ("30 2,14 * * *", "Europe/Berlin", "2027-03-27T20:00:00Z", ["03-28T01:00", "03-28T12:30"]),
+            ("15 1-2 * * *", "America/New_York", "2027-03-14T00:00:00Z", ["03-14T06:15", "03-14T07:00"]),
             ("*/30 * * * *", "Europe/Berlin", "2027-10-31T01:10:00Z", ["10-31T01:30", "10-31T02:00"]),
             ("0 0 1 * 1", "UTC", "2027-03-28T00:00:00Z", ["03-29T00:00", "04-01T00:00"]),
         ] {

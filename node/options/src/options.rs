@@ -561,7 +561,7 @@ options! {
     #[serde(skip)]
     retry_failed: bool,
     /// Revisit the URLs of this finished crawl with conditional requests, and mark each record new, changed, unchanged or gone
-    #[arg(long, conflicts_with = "fresh", help_heading = "Recrawl")]
+    #[arg(long, help_heading = "Recrawl")]
     #[serde(skip)]
     refresh: bool,
 

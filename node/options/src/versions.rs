@@ -31,6 +31,9 @@ pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, Strin
         ("middleware", _) if has_step_with("cookies", value) || has_step_with("pin-cookies", value) => {
             Some((4, "middleware that pins cookies".to_owned()))
         }
+        ("sink", _) if value.as_array().is_some_and(|sinks| sinks.iter().any(has_libpq_form)) => {
+            Some((5, "sink with the parameters or PG variables of libpq".to_owned()))
+        }
         ("sink", _) if value.to_string().contains("exact=") => Some((4, "sink csv?exact".to_owned())),
         ("middleware", _) if has_step_with("login", value) => Some((3, "middleware with a login".to_owned())),
         ("sink", _) if value.as_array().is_some_and(|sinks| sinks.iter().any(is_postgres)) => {
@@ -43,6 +46,26 @@ pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, Strin
 
 fn is_postgres(sink: &serde_json::Value) -> bool {
     sink.as_str().is_some_and(|sink| sink.trim().starts_with("postgres"))
+}
+
+fn has_libpq_form(sink: &serde_json::Value) -> bool {
+    const EARLIER: [&str; 7] = [
+        "prefix=",
+        "only=",
+        "batch-size=",
+        "interval=",
+        "sslmode=disable",
+        "sslmode=require",
+        "sslmode=verify",
+    ];
+    let hosts = sink.as_str().and_then(|base| base.split('/').nth(2)?.rsplit('@').next()).unwrap_or_default();
+    let mut parameters = sink
+        .as_str()
+        .and_then(|text| text.split_once('?'))
+        .into_iter()
+        .flat_map(|(_, query)| query.split_terminator('&'));
+    is_postgres(sink)
+        && (hosts.contains(',') || parameters.any(|it| !EARLIER.iter().any(|start| it.starts_with(start))))
 }
 
 /// A step is a map, or the YAML text of one.

@@ -185,7 +185,7 @@ class CrawlOptions(SharedOptions, total=False):
     out: Path
     """Output directory for pages.jsonl and WARC files [default: dolomedes-out]."""
     seeds: Path
-    """Read start URLs from a file, or from standard input with `-`: one per line or CSV, optionally gzipped."""
+    """Read start URLs from a file, or from standard input with `-`: one per line, CSV or XLSX, optionally gzipped."""
     fresh: bool
     """Delete this crawl's state and output first, and start over."""
     retry_failed: bool
@@ -202,6 +202,10 @@ class CrawlOptions(SharedOptions, total=False):
     """Show the busiest hosts with the progress; SIGUSR1 prints them once."""
     config: Path
     """Read options from a TOML file whose keys are the flag names; flags take precedence."""
+    save: Path
+    """At the end, write the current items, or without rules the pages, to this file: .csv, .json, .jsonl, .parquet, .xlsx or .sqlite."""
+    reextract: bool
+    """Like --refresh, but read the pages from this crawl's WARC files and download nothing, as after an edit of the rules."""
     http_listen: str
     """Serve the dashboard, /metrics, /healthz, /readyz and, on a node, the HTTP API on this address; port 0 picks a free port."""
     http_cert: Path
@@ -341,6 +345,8 @@ KINDS: dict[str, tuple[str, bool]] = {
     "quiet": ("", False),
     "hosts": ("", False),
     "config": ("FILE", False),
+    "save": ("FILE", False),
+    "reextract": ("", False),
     "http_listen": ("HOST:PORT", False),
     "http_cert": ("FILE", False),
     "http_key": ("FILE", False),

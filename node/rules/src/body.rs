@@ -1,16 +1,20 @@
 //! A rule's `read` and `unzip`: turns a body into a format that selectors can read.
 
-use std::borrow::Cow;
-use std::io::{Cursor, Read};
+use std::{
+    borrow::Cow,
+    io::{Cursor, Read},
+};
 
 use dolomedes_document::scan::{CharsetHints, decode};
 use flate2::read::MultiGzDecoder;
 use serde_json::{Map, Value};
 
-use crate::document::{Format, Page};
-use crate::output::string_size;
-use crate::pattern::Regex;
-use crate::yaml::unknown;
+use crate::{
+    document::{Format, Page},
+    output::string_size,
+    pattern::Regex,
+    yaml::unknown,
+};
 
 /// Bytes of what is unpacked, and of the JSON that it becomes.
 const MAX_BYTES: usize = 64 << 20;
@@ -228,6 +232,39 @@ fn check_rows(text: &str, separator: u8) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Prepares a file that a person has typed. Blanks around a cell are dropped, and under a single heading each line is one value.
+pub(crate) fn tidy_csv(text: &str) -> String {
+    /// The ASCII unit separator.
+    const UNUSED: char = '\u{1f}';
+    let text = text.trim_start_matches(['\u{feff}', '\r', '\n']);
+    let heading = text.split(['\r', '\n']).next().unwrap_or_default();
+    if heading.starts_with("sep=") || heading.starts_with('<') {
+        return text.to_owned();
+    }
+    let unquoted: String = heading.split('"').step_by(2).collect();
+    let used = ['|', '\t', ';', ','].into_iter().filter(|it| unquoted.contains(*it));
+    let separator = used.max_by_key(|it| unquoted.matches(*it).count()).unwrap_or(UNUSED);
+
+    let mut tidy = format!("sep={separator}\n");
+    let mut start = tidy.len();
+    let mut is_quoted = false;
+    for character in text.chars() {
+        let is_end = !is_quoted && [separator, '\r', '\n'].contains(&character);
+        if is_end {
+            tidy.truncate(tidy.trim_end_matches(' ').len());
+        }
+        if character == ' ' && tidy.len() == start {
+            continue;
+        }
+        tidy.push(character);
+        is_quoted ^= character == '"' && tidy[start..].starts_with('"');
+        if is_end {
+            start = tidy.len();
+        }
+    }
+    tidy.trim_end_matches(' ').to_owned()
 }
 
 /// Visits the rows of a table, each with its cells under the names in the first row.

@@ -1,7 +1,7 @@
 //! What the rounds of a crawl have found at each URL.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     fs::File,
     io::{BufRead as _, BufReader, Seek as _, SeekFrom},
     path::{Path, PathBuf},
@@ -23,6 +23,7 @@ struct Record {
     error: Option<String>,
     outcome: String,
     hops: u32,
+    bytes_decoded: u64,
     title: Option<String>,
     charset: Option<String>,
     digest: Option<String>,
@@ -54,6 +55,7 @@ pub(crate) struct Body {
     pub charset: Option<String>,
     pub title: Option<String>,
     pub digest: Option<String>,
+    is_empty: bool,
     /// The offset of its record.
     offset: u64,
 }
@@ -77,6 +79,8 @@ pub(crate) struct Entry {
     /// Whether it is HTML.
     pub is_page: bool,
     pub is_external: bool,
+    /// Whether its latest response only pretends to be a success, so that `body` is an earlier one.
+    pub is_doubtful: bool,
     /// It outlasts later failures.
     pub body: Option<Body>,
 }
@@ -112,27 +116,52 @@ fn each_record(out: &Path, mut visit: impl FnMut(u64, Record)) -> anyhow::Result
     Ok(())
 }
 
+/// The digests of the bodies that stand in for other pages: a ban notice, or one that has replaced several different ones.
+fn notices(out: &Path) -> anyhow::Result<HashSet<String>> {
+    const MIN_REPLACED: usize = 3;
+    let mut notices = HashSet::new();
+    let mut firsts = HashMap::new();
+    let mut replaced = HashMap::<String, HashSet<String>>::new();
+    each_record(out, |_, record| {
+        let Some(digest) = record.digest.filter(|_| matches!(record.status, Some(200..300))) else { return };
+        let mut is_notice = record.error.as_deref() == Some("host_blocked");
+        // Only a first version counts, so that a page which comes back again and again replaces just one.
+        let first: &String = firsts.entry(record.url).or_insert_with(|| digest.clone());
+        if *first != digest && record.charset.is_some() {
+            let others = replaced.entry(digest.clone()).or_default();
+            others.insert(first.clone());
+            is_notice |= others.len() >= MIN_REPLACED;
+        }
+        notices.extend(is_notice.then_some(digest));
+    })?;
+    Ok(notices)
+}
+
 impl Index {
     /// `rules` are those of the crawl.
     pub fn read(out: &Path, rules: CanonicalRules) -> anyhow::Result<Self> {
-        // The first copies of a ban notice were taken for pages.
-        let mut notices = HashSet::new();
-        each_record(out, |_, record| {
-            if record.error.as_deref() == Some("host_blocked") {
-                notices.extend(record.digest);
-            }
-        })?;
-
+        let notices = notices(out)?;
         let mut index = Self { out: out.to_owned(), entries: BTreeMap::new(), start: None, rules };
         each_record(out, |offset, record| {
-            if record.error.is_some() || record.digest.as_ref().is_none_or(|it| !notices.contains(it)) {
-                index.add(offset, record);
-            }
+            let is_notice = record.digest.as_ref().is_some_and(|digest| notices.contains(digest));
+            index.add(offset, record, is_notice);
         })?;
         Ok(index)
     }
 
-    fn add(&mut self, offset: u64, record: Record) {
+    /// The pages at which the redirects of seeds end.
+    pub fn landings(&self) -> impl Iterator<Item = Url> {
+        let redirects = self.entries.values().filter(|entry| entry.is_seed && !entry.is_hop);
+        // A page that only gains a slash or TLS is still the one that the user has named.
+        let path = |url: &str| Some(Url::parse(url).ok()?.path().trim_end_matches('/').to_owned());
+        redirects.filter_map(move |entry| {
+            Url::parse(&self.chain(&Url::parse(entry.redirect_to.as_ref()?).ok()?).last()?.url)
+                .ok()
+                .filter(|url| path(url.as_str()) != path(&entry.url))
+        })
+    }
+
+    fn add(&mut self, offset: u64, record: Record, is_notice: bool) {
         let Ok(url) = Url::parse(record.requested_url.as_ref().unwrap_or(&record.url)) else { return };
         let is_seed = record.referrer.is_none() && record.outcome != "sitemap";
         if is_seed && record.error.is_none() && record.redirect_to.is_none() {
@@ -140,8 +169,18 @@ impl Index {
         }
 
         let is_page = record.charset.is_some() && record.outcome == "fetched";
-        let mut body = self.entries.remove(&record.url).and_then(|entry| entry.body);
-        if record.error.is_none() && (record.file.is_some() || record.content.is_some()) {
+        let before = self.entries.remove(&record.url);
+        let was_doubtful = before.as_ref().is_some_and(|entry| entry.is_doubtful);
+        let mut body = before.and_then(|entry| entry.body);
+        let is_empty = record.bytes_decoded == 0;
+        let is_degraded =
+            body.as_ref().is_some_and(|old| is_empty && !old.is_empty || is_page && old.charset.is_none());
+        let is_doubtful = match record.status {
+            Some(200..300) => is_notice || is_degraded,
+            Some(304) => was_doubtful,
+            _ => false,
+        };
+        if record.error.is_none() && !is_doubtful && (record.file.is_some() || record.content.is_some()) {
             let charset = if record.render.is_some() { Some("utf-8".to_owned()) } else { record.charset };
             body = Some(Body {
                 url,
@@ -150,6 +189,7 @@ impl Index {
                 charset,
                 title: record.title,
                 digest: record.digest,
+                is_empty,
                 offset,
             });
         }
@@ -163,6 +203,7 @@ impl Index {
             referrer: record.referrer,
             is_seed,
             is_page,
+            is_doubtful,
             is_hop: record.hops > 0,
             is_external: record.external,
             body,

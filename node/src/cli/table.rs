@@ -101,7 +101,7 @@ impl Table<'_> {
         items.write(out, format, &mut csv, self.job, self.rules)?;
         if csv.altered > 0 {
             eprintln!(
-                "warning: {} cells got an apostrophe or were cut, so that a spreadsheet runs no formula; `items --exact` and the other formats keep them",
+                "warning: {} cells got an apostrophe or were cut, so that a spreadsheet runs no formula; XLSX and JSON keep them, as does the --exact of `items`",
                 csv.altered
             );
         }

@@ -92,3 +92,13 @@ def test_a_broken_listing_keeps_items_without_a_key():
     assert spider.round() and len(spider.table()) == 10
     site.broken.clear()
     assert not spider.round() and len(spider.table()) == 10
+
+
+def test_one_harmless_night_of_repeats_does_not_excuse_the_next():
+    site = listing(6)
+    spider = Spider(site.url(), PAGED)
+    for ids in [range(6), [*range(6), 1, 6], range(7)]:
+        site.ids = list(ids)
+        assert not spider.round()
+    site.ids[2] = 1
+    assert spider.round() == {"listing_unstable"} and 2 in spider.table()

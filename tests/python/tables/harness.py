@@ -63,6 +63,16 @@ class Spider(Crawl):
         self.read += len(self.lines)
         return {it["kind"] for it in self.shortfalls}
 
+    def backup(self):
+        """Returns a function that restores the state and the output."""
+        copy = shutil.copytree(self.out.parent, temporary_directory() / "copy")
+
+        def restore():
+            shutil.rmtree(self.out.parent)
+            shutil.copytree(copy, self.out.parent)
+
+        return restore
+
     def changes(self):
         return sorted((line["change"], line.get("key", line["data"]).get("id")) for line in self.lines)
 
@@ -111,6 +121,11 @@ class Postgres:
 
     def sql(self, statement):
         return subprocess.check_output([self.programs / "psql", "-XAtc", statement, self.url], text=True)
+
+    def backup(self):
+        """Returns a function that restores the database."""
+        dump = subprocess.check_output([self.programs / "pg_dump", "--clean", "--if-exists", self.url])
+        return lambda: subprocess.run([self.programs / "psql", "-Xq", self.url], input=dump, check=True, capture_output=True)
 
     def rows(self, query):
         return json_lines(self.sql(f"SELECT to_json(r) FROM ({query}) r"))

@@ -32,7 +32,7 @@ def test_a_table_follows_the_site_and_the_rules():
     assert database.rows(f"SELECT {', '.join(expected[0])} FROM items_product ORDER BY id") == expected
     assert int(database.sql("SELECT count(*) FROM pages")) == len(spider.records())
     database.sql("TRUNCATE items_product")
-    assert spider.round() == {"sink_rejected"}
+    assert not spider.round() and len(database.table()) == 9
     spider.round(how="--fresh")
     contains(spider.stderr, "has rows of another crawl")
 
@@ -44,9 +44,12 @@ def test_a_bad_row_is_set_aside():
     database.sql("ALTER TABLE items_product ADD CHECK (id < 100), ADD UNIQUE (id)")
     database.sql("CREATE TABLE orders (id float REFERENCES items_product (id)); INSERT INTO orders VALUES (0)")
     site.ids[:2] = [50, 100, 51]
-    assert spider.round() == {"sink_rejected"} and sorted(database.table()) == [0, *range(2, 10), 50, 51]
+    assert spider.round() == {"sink_rejected", "table_differs"} and sorted(database.table()) == [0, *range(2, 10), 50, 51]
     rejected = [line["record"]["change"] for file in spider.out.glob("rejected/*") for line in json_lines(file.read_text())]
     assert sorted(rejected) == ["gone", "new"]
+    assert spider.round() == {"table_differs"}
+    database.sql("DROP TABLE orders; ALTER TABLE items_product DROP CONSTRAINT items_product_id_check")
+    assert not spider.round() and sorted(database.table()) == sorted(site.ids)
 
 
 def test_a_job_with_rejected_rows_does_not_expire():

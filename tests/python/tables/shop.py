@@ -24,6 +24,7 @@ ROUNDS = 30
 STYLES = ["numbered", "carried", "next links", "details", "cursor", "files", "headers"]
 FROZEN_DATES = ["Thu, 01 Jan 1970 00:00:01 GMT", "Fri, 01 Jan 2277 00:00:00 GMT"]
 OUTAGES = [Response(status=500), Response(status=403), html("<h1>Back soon</h1>"), json_response({"error": "busy"}), redirect("/sorry")]
+EDITS = ["TRUNCATE items_product", "DROP TABLE items_product", "UPDATE items_product SET price = 0 WHERE id < 9", "DELETE FROM items_product WHERE id > 9"]
 MARKUP = {"id": {"css": "i", "type": "number"}, "price": {"css": "b", "type": "number"}}
 
 
@@ -176,19 +177,50 @@ def test_one_machine(seed):
         shop.change()
 
 
+class Owner:
+    """Truncates, edits and restores the database, and restores the other `sides` too."""
+
+    def __init__(self, seed, *sides):
+        self.chance, self.sides, self.backups = random.Random(seed), sides, []
+
+    def meddle(self):
+        draw = self.chance.random()
+        if draw < 0.2:
+            self.backups.append(self.chance.choice(self.sides).backup())
+        elif draw < 0.4 and self.backups:
+            self.chance.choice(self.backups)()
+        elif draw < 0.7:
+            self.sides[0].sql(self.chance.choice(EDITS))
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("DOLOMEDES_SEEDS", 2))))
+def test_postgres_heals(seed):
+    shop, database = Shop(seed), Postgres()
+    spider = Spider(*shop.rules(), options=["--breaker-cooldown=100ms", "--only-changes", "--sink", f"{database.url}?only=items"])
+    owner = Owner(seed, database, spider)
+    for _ in range(ROUNDS // 2):
+        if not spider.round() and shop.night != "ties":
+            assert database.table() == shop.prices
+        assert database.table() == spider.table()
+        owner.meddle()
+        shop.change()
+
+
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DOLOMEDES_CLUSTER_SEEDS", 1))))
 def test_three_nodes_with_shards_and_postgres(seed):
     shop, nodes, database, table = Shop(seed), three_nodes(), Postgres(), {}
     shop.liar = nodes[1]
+    owner = Owner(seed, database)
 
     def run(*command):
         return dolomedes("job", *command, "--data-dir", nodes[0].data).finish().stdout
 
-    options = ["--shards", "3", "--sink", database.url, "--max-attempts", "1", *["--only-changes"] * (seed % 5 != 4)]
+    options = ["--shards", "3", "--sink", f"{database.url}?only=items", "--max-attempts", "1", *["--only-changes"] * (seed % 5 != 4)]
     run("submit", "--name", "a", "--rules", Spider(*shop.rules()).file, "--breaker-cooldown=100ms", *options, *LOCAL, *QUICK)
     for number in range(ROUNDS if "DOLOMEDES_CLUSTER_SEEDS" in os.environ else 10):
         if number:
+            owner.meddle()
             shop.change()
             shop.arm()
             run("refresh", "a")

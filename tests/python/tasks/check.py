@@ -14,7 +14,7 @@ def test_twenty_planted_faults_with_all_their_pages():
     own = site.url("")
     plain = [f"{own}{path}" for path in ["/gone", "/gone?page=2", "/old", "/error", "/loop", "/a#nothing", "/a#HERE", "/alias#nothing"]]
     plain += [f"{out}/gone", f"{out}/moved", f"{out}/#nothing", f"http://127.0.0.1:{free_port()}/", "http://[bad"]
-    marked = {f"{own}/1.png": "<img src={}>", f"{own}/2.png": "<img srcset='{} 2x'>", f"{out}/3.js": "<script src={}></script>"}
+    marked = {f"{own}/1.png": "<svg><use href={}></use></svg>", f"{own}/2.png": "<img srcset='{} 2x'>", f"{out}/3.js": "<script src={}></script>"}
     marked |= {f"{out}/4": "<a rel=nofollow href={}>x</a>", f"{own}/5": "<iframe src={}></iframe>"}
     sound = links("#", "#top", "/a#here", "/a#caf%C3%A9", "/alias#here", "#/route", "mailto:a@b.test", f"{out}/#here", f"{out}/shy")
     body = links(*plain) + "".join(markup.format(url) for url, markup in marked.items()) + sound

@@ -4,6 +4,8 @@ import json
 import re
 from urllib.parse import unquote
 
+import pytest
+
 from kit import Gate, Response, Site, contains, html, links, redirect
 from render.harness import LOCAL, QUICK
 from tasks.harness import Folder
@@ -93,3 +95,16 @@ def test_files_of_one_type():
     download(folder, site, "--type", "pdf", "--strict")
     assert {name: len(body) - 5 for name, body in folder.files("copy").items()} == {"a.pdf": 1, "a-2.pdf": len(large), "Über.pdf": 1, "c.pdf": 1}
     assert not site.requests("/i.png")
+
+
+@pytest.mark.parametrize(("answer", "code"), [(html("Please wait"), 3), (Response("", "text/html"), 3), (redirect("/login"), 1)])
+def test_a_false_success_replaces_no_file(answer, code):
+    folder = Folder()
+    site = Site({"/": html(links("/a", "/b", "/i.png")), "/a": html("A"), "/b": html("B"), "/i.png": PNG})
+    download(folder, site)
+    before, routes = folder.files(), dict(site.routes)
+    site.routes |= dict.fromkeys(routes, answer) | {"/login": html("<input type=password>")}
+    folder.fetch("download", site.url(), "-o", "copy", "--strict", code=code)
+    assert folder.files() == before
+    site.routes |= routes
+    download(folder, site, "--strict")

@@ -89,13 +89,13 @@ def test_a_terminal_is_asked_before_seeds_join_another_crawl(answer):
 
 
 @pytest.mark.parametrize("start", ["/", "/product/0"])
-@pytest.mark.parametrize("sale", ["<del><span class=amount>$99.00</span></del> <ins>{}</ins>", "<s><span class=amount>$99.00</span></s> {}"])
+@pytest.mark.parametrize("sale", ["<del><span class=amount>$99.00</span></del> <ins>{}</ins>", "<span class='amount was'>$99.00</span> {}"])
 def test_a_draft_gives_each_product_once_with_its_current_price(start, sale):
     def price(n):
-        return (sale if n == 6 else "{}").format(f"<span class=amount>${20.5 + n:.2f}</span>")
+        return (sale if n in (3, 6) else "{}").format(f"<span class=amount>${20.5 + n:.2f}</span>")
 
     def cards(numbers):
-        return "<ul>" + "".join(f"<li class=card><a href=/product/{n}><h2>Desk {n}</h2></a>{price(n)}</li>" for n in numbers) + "</ul>"
+        return "<ul>" + "".join(f"<li class={'hero' if n == 2 else 'card'}><a href=/product/{n}><h2>Desk {n}</h2></a>{price(n)}</li>" for n in numbers) + "</ul>"
 
     pager = "<a href=/page/1>1</a> <a href=/page/2>2</a>"
     routes = {"/": html(f"<h1>Desks</h1>{cards(range(4))}{pager}"), "/page/2": html(f"<h1>Desks</h1>{cards(range(4, 8))}{pager}")}

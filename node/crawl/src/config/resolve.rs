@@ -38,7 +38,7 @@ pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     crawl(flags.or_else_from(file)).map_err(|error| document.locate(error, &path, &VALIDATOR))
 }
 
-fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
+fn crawl(mut options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     let seeds = if options.urls.is_empty() { Vec::new() } else { seeds(&options.urls)? };
     let out = absolute(options.out.as_deref().unwrap_or(Path::new("dolomedes-out")))?;
     let data_dir = absolute(options.data_dir.as_deref().unwrap_or(Path::new("dolomedes-data")))?;
@@ -66,6 +66,11 @@ fn crawl(options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
             || options.job.every.is_some(),
         "--full applies to a recrawl; add --refresh"
     );
+    for warning in
+        dolomedes_sink::sink::apply_variables(&mut options.job.sink, Some(&data_dir.join("sinks")))?
+    {
+        dolomedes_telemetry::notice!("warning: {warning}");
+    }
     let mut config = job(seeds, &options.job, data_dir, out)?;
     config.render.pool = super::browsers(&options.browser)?;
     if options.seeds.is_none() {

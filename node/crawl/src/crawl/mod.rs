@@ -24,7 +24,11 @@ use anyhow::{Context as _, anyhow};
 use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
 use dolomedes_raft::{command, embedded::Embedded, group::Group};
-use dolomedes_sink::{replay::Replay, sink::WarcOptions, totals::Totals};
+use dolomedes_sink::{
+    replay::Replay,
+    sink::{JsonLines, WarcOptions},
+    totals::Totals,
+};
 use tokio_util::sync::CancellationToken;
 
 use self::{
@@ -62,13 +66,14 @@ use crate::{
     status::{self, reporter::Reporter},
 };
 pub use crate::{
-    frontier::{Frontier, ShardOf, Shared},
+    frontier::{Frontier, ReadItems, ShardOf, Shared},
     links::hsts::Hsts,
     model::{
         challenge::vendor as challenge_vendor,
         diagnostics::Diagnostics,
         error_code::{ErrorCode, NotRequested},
         job::JobDirs,
+        sign_in::is_sign_in_page,
         task::{LeasedTask, MAX_HOPS, Task, TaskKind},
     },
     schedule::{
@@ -164,6 +169,11 @@ async fn run_embedded(
         let _metrics = crate::observe::observe_storage(move || groups.clone(), node.dir().path());
         open::check_not_behind_output(&frontier, &dirs, node.dir()).await?;
         let (attached, refreshes) = open::take_job(&node.group(), &config, &watch).await?;
+        if (config.refresh || config.run.every_ms.is_some())
+            && JsonLines::restart_if_rotated(&config.job.out, &dirs.sinks)?
+        {
+            watch.notify("pages.jsonl was moved away or emptied, so a new one begins".to_owned());
+        }
         open::keep_added_rows(&dirs.sinks, &config.job.out, &watch)?;
         let queue = attached.queue;
         status::blocked::report_stored(&node.group(), queue, &watch, clock.now_ms())?;
@@ -287,7 +297,7 @@ async fn work_on(
     // A run that only delivers may be beside one that crawls, whose gauges it would overwrite.
     let _metrics = (!stop.is_cancelled()).then(|| crate::observe::observe_job(&dirs.job, watch.clone()));
     let embedded = matches!(frontier, Frontier::Embedded(_));
-    let exclusions = (!embedded && !config.job.exclude.is_empty())
+    let exclusions = (!config.job.exclude.is_empty())
         .then(|| Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude))
         .transpose()?;
     let extractor = Arc::new(Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
@@ -385,6 +395,11 @@ async fn work_on(
             links: rules.clone(),
             extractor: extractor.clone(),
             reporter: stages.reporter.clone(),
+            tables: delivery.healer().map(|healer| reconcile::tables::Tables {
+                healer,
+                outputs: delivery.clone(),
+                out: config.job.out.clone(),
+            }),
         });
         let links = rules.clone();
         let sites_frontier = frontier.clone();

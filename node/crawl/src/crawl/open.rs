@@ -188,7 +188,8 @@ pub(crate) async fn open(
     let part = config.data_dir.clone();
     let checksums =
         tokio::task::spawn_blocking(move || in_cluster.then(|| Checksums::open(&part)).transpose()).await??;
-    let origin = Origin { job: dirs.job.clone(), node, spool: dirs.spool.clone(), checksums };
+    let id = xxhash_rust::xxh3::xxh3_128(&spec.hash_seed.to_le_bytes()) as u32;
+    let origin = Origin { id, job: dirs.job.clone(), node, spool: dirs.spool.clone(), checksums };
     let (outputs, spool) = Outputs::open(config.sink_settings(), origin, &offsets, sinks)?;
     let rejected = outputs.progress.sinks().iter().map(|sink| sink.rejected).sum();
     watch.set_delivery(outputs.progress.clone());
@@ -203,7 +204,7 @@ pub(crate) async fn open(
     if let Some(version) = version {
         rules.is_reconciled = recrawl::enable_reconciliation(frontier, queue).await?;
         rules.set_starts(version.rules.start_on(today).flatten());
-        if config.run.accept_gone && !in_cluster {
+        if (config.run.accept_gone || outputs.has_new_table) && !in_cluster {
             frontier.submit(Step::Request(()).to_command(queue)).await?;
         }
     }
@@ -309,11 +310,18 @@ pub(crate) async fn take_job(
     };
     let mut spec: JobSpec = serde_json::from_slice(&spec)
         .context("this release cannot read the job spec in the data directory")?;
+    // Further exclusions apply to the queued URLs too.
+    if spec.exclude.iter().all(|pattern| config.job.exclude.contains(pattern)) {
+        spec.exclude.clone_from(&config.job.exclude);
+    }
     spec.check_resumable(&config.job)?;
     store_seeds(&mut spec, &config.job.seeds);
     let has_results = info.counters.accepted > info.counters.ready;
     let old_rules = spec.last_run.get("rules").cloned();
-    spec.begin_run(config).into_iter().filter(|_| has_results).for_each(|warning| watch.notify(warning));
+    spec.begin_run(config)
+        .into_iter()
+        .filter(|_| has_results && !config.run.replays)
+        .for_each(|warning| watch.notify(warning));
     let refreshes = recrawl::begin(&frontier, &info, schedule, config.refresh).await?;
     if config.refresh && !refreshes {
         watch.notify(

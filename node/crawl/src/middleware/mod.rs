@@ -20,6 +20,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched, Request, Timings, cookies::CookieJar};
 use dolomedes_options::{host_pattern, redact};
+pub use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue};
 use url::Url;
 
@@ -28,7 +29,6 @@ use self::{
     pins::Pins,
 };
 use crate::model::large_body::{StreamedBody, Streaming};
-pub use futures_util::future::BoxFuture;
 
 /// The jar's partition for the crawled sites.
 pub(crate) const SITE_COOKIES: u64 = 0;
@@ -179,7 +179,7 @@ impl Reply {
             Withheld::Paused(..) => Self::failed_login(
                 LoginFailure::Refused,
                 format!(
-                    "cannot log in at {place}: {cause}; check the password and the site (a new crawl can --exclude what the account may not see)"
+                    "cannot log in at {place}: {cause}; check the password and the site (or --exclude what the account may not see)"
                 ),
             ),
             Withheld::Unknown(_) => Self::unsent(FailureKind::Reset, cause.to_string()),

@@ -74,6 +74,9 @@ pub(crate) struct Contents {
     /// Present for a page of a listing.
     #[prost(message, optional, tag = "15")]
     pub place: Option<Place>,
+    /// Whether the server has refused it with status 401, 403 or 451.
+    #[prost(bool, tag = "16")]
+    pub is_refused: bool,
 }
 
 /// Where a page is in its listing, and when it was read.

@@ -71,6 +71,10 @@ pub(crate) enum Kind {
     Disallowed,
     /// Pages were read with other rules than the current ones.
     OldRules,
+    /// A database refuses the rows that would make its table equal to the items.
+    TableDiffers,
+    /// It could not be compared with them.
+    TableUnchecked,
     /// A later round has not got a single page.
     NothingReached,
 }
@@ -102,6 +106,8 @@ impl Kind {
             Self::Duplicated => "items_duplicated",
             Self::SameAnswer => "same_answer",
             Self::Shells => "script_shells",
+            Self::TableDiffers => "table_differs",
+            Self::TableUnchecked => "table_unchecked",
             Self::OldRules => "rules_outdated",
             Self::Unstable => "listing_unstable",
             Self::Disallowed => "items_disallowed",
@@ -115,7 +121,7 @@ impl Kind {
             Self::Links => "add the missing URLs or the site's sitemap as seeds",
             Self::Sitemap => "have the site repair it (a new crawl can use seeds and --no-sitemaps)",
             Self::Rendering => "inspect it with `dolomedes fetch --render always`",
-            Self::Extraction => "inspect it with `dolomedes fetch --body` (a new crawl can --exclude it)",
+            Self::Extraction => "inspect it with `dolomedes fetch --body` (or --exclude it)",
             Self::Encoding => {
                 "set the site's encoding, as in --middleware '{hosts: HOST, encoding: windows-1252}'"
             }
@@ -145,9 +151,11 @@ impl Kind {
             Self::Unreconciled => "leave out fields that change at each request, or divide the job",
             Self::Duplicated => "give the rule a `key`, which drops duplicates, and submit the job again",
             Self::SameAnswer => {
-                "look at it in a browser, and give the crawl the cookie of a gate or a login, or wait for the site (a new crawl can --exclude such links)"
+                "look at it in a browser, and give the crawl the cookie of a gate or a login, or wait for the site (or --exclude such links)"
             }
             Self::Shells => "pass --render auto",
+            Self::TableDiffers => "change the table or the rule; the next round sends the rows again",
+            Self::TableUnchecked => "check the database and the nodes; the next round compares them again",
             Self::OldRules => {
                 "run the same command with --refresh, or if it has --warc with --reextract, which downloads nothing (for a job, `job refresh`)"
             }
@@ -198,11 +206,11 @@ pub(crate) fn describe(code: ErrorCode) -> (&'static str, &'static str) {
     const WAIT: &str = "wait until the site works again";
     match code {
         ErrorCode::Fetch(FailureKind::RefusedAddress) => {
-            ("its address is private", "pass --allow-net (a new crawl can --exclude the host)")
+            ("its address is private", "pass --allow-net (or --exclude the host)")
         }
         ErrorCode::Fetch(kind) => ("the request got no response", cause::remedy(kind).unwrap_or(INSPECT)),
         ErrorCode::Status(401 | 403) => {
-            ("the server refuses access", "give the crawl a valid login (a new crawl can --exclude the URL)")
+            ("the server refuses access", "give the crawl a valid login (or --exclude the URL)")
         }
         ErrorCode::Status(404 | 410) => {
             ("the seed, or the page that it redirects to, does not exist", "check its spelling")
@@ -219,10 +227,9 @@ pub(crate) fn describe(code: ErrorCode) -> (&'static str, &'static str) {
             ("the archive has no good response to this request", "leave out --reextract")
         }
         ErrorCode::Challenge => ("the response is a bot challenge", ASK),
-        ErrorCode::Login => (
-            "the page needs a login",
-            "check the login (a new crawl can --exclude what the account may not see)",
-        ),
+        ErrorCode::Login => {
+            ("the page needs a login", "check the login (or --exclude what the account may not see)")
+        }
         ErrorCode::Browser => ("the browser failed", "check the browser and its memory, or lower --browsers"),
         ErrorCode::Callback => {
             ("a callback has failed", "fix it; the page's record has the traceback in `notes`")

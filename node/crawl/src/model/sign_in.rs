@@ -23,7 +23,8 @@ fn name(url: &Url) -> &str {
     segment.split(['.', ';']).next().unwrap_or_default()
 }
 
-pub(crate) fn is_sign_in_page(url: &Url) -> bool {
+/// Whether the path of a URL names a login.
+pub fn is_sign_in_page(url: &Url) -> bool {
     is_one_of(&SIGN_IN, name(url))
 }
 

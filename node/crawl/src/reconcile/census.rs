@@ -88,6 +88,10 @@ pub(super) struct Page {
     pub has_items: bool,
     pub is_post: bool,
     pub is_disallowed: bool,
+    /// Whether the site no longer serves it. That includes a lasting refusal, if nothing links to it.
+    pub is_dead: bool,
+    /// Whether it was visited in this pass.
+    pub is_fresh: bool,
     /// Visits in a row with its latest result.
     pub streak: u32,
     /// The site still leads to it, but the rules have found no key on it, or it redirects for the time being.
@@ -183,6 +187,7 @@ pub(super) struct Census {
     pub has_chains: bool,
     pub keeps_pages: bool,
     pub has_ended: bool,
+    pub accepts_gone: bool,
     /// The rules that have matched a page under any version of the rule file, and whether they have found an item.
     matched: BTreeMap<String, bool>,
     /// Whether a page may have results that no inventory has.
@@ -235,6 +240,8 @@ impl Census {
             has_items: false,
             is_post: false,
             is_disallowed: false,
+            is_dead: false,
+            is_fresh: false,
             streak: 0,
             is_blank: false,
             is_built: false,
@@ -252,6 +259,11 @@ impl Census {
             Coverage::Whole if latest.target.is_none() => State::Read,
             _ => State::Redirects,
         };
+        let is_refused = latest.is_refused && (history.streak > 1 || self.accepts_gone);
+        let has_only_failed =
+            page.state == State::Unknown && stock.earlier.is_none() && latest.rules.is_empty();
+        page.is_dead = page.state == State::NotFound || !is_reached && (is_refused || has_only_failed);
+        page.is_fresh = status.backlog.since.is_some_and(|since| history.at >= since);
         self.has_chains |= stock.earlier.iter().chain([latest]).any(|it| it.leads_on && !it.rules.is_empty());
         page.attempt = history.latest.attempt;
         page.ended_at = history.at;
@@ -457,6 +469,26 @@ impl Census {
             self.shortfalls.add(1, Kind::Pagination.at(&url, &cause));
             self.doubts.listing = Some(url);
         }
+
+        for at in 0..self.pages.len() {
+            if self.is_abandoned(&self.pages[at]) {
+                self.pages[at].state = State::NotFound;
+            }
+        }
+    }
+
+    /// Whether a page is dead, and a working site no longer links to it.
+    fn is_abandoned(&self, page: &Page) -> bool {
+        page.is_dead && self.has_live_seed && self.reach(page) == Some(Reach::Unlinked)
+    }
+
+    /// The rounds that may leave a page out: 1, 3, 7 and 15, and then all. A link to it ends that.
+    pub(super) fn rests(&self, page: &Page) -> u32 {
+        match page.streak {
+            _ if !self.is_abandoned(page) => 0,
+            visits @ ..=4 => (1 << visits) - 1,
+            _ => u32::MAX,
+        }
     }
 
     pub(super) fn page(&self, id: u64) -> Option<&Page> {
@@ -469,6 +501,14 @@ impl Census {
         match page.root? {
             Root::Seed => Some(Reach::Linked),
             Root::Known if self.follows_only && is_sure => (!page.is_built).then_some(Reach::Unlinked),
+            Root::Known
+                if page.is_dead
+                    && is_sure
+                    && !page.is_built
+                    && (self.has_live_seed || page.stored_reach == Reach::Unlinked) =>
+            {
+                Some(Reach::Unlinked)
+            }
             Root::Known | Root::FormerSeed => Some(Reach::Uncertain),
         }
     }

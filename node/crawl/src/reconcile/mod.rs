@@ -9,6 +9,7 @@ pub(crate) mod history;
 mod listings;
 mod pass;
 mod reach;
+pub(crate) mod tables;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -66,6 +67,8 @@ pub(crate) struct Reconciler {
     pub links: Arc<LinkRules>,
     pub extractor: Arc<Extractor>,
     pub reporter: Reporter,
+    /// Present if a sink has tables of current items.
+    pub tables: Option<tables::Tables>,
 }
 
 impl Reconciler {

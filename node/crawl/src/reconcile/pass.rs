@@ -9,7 +9,10 @@ use dolomedes_raft::command::{
     Reply,
     inventory::Reach,
     item_keys::{Edit, KeyEdit, KeyEdits, KeyRow, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
-    reconcile::{Conclusion, KeyEntry, PageEdit, PageEdits, PageEntry, Rows, Status, Step, Survey, Surveyed},
+    reconcile::{
+        Conclusion, KeyEntry, PageEdit, PageEdits, PageEntry, RESTS_SINCE, Rows, Status, Step, Survey,
+        Surveyed,
+    },
     rounds::Fingerprint,
     shortfalls::Account,
 };
@@ -64,6 +67,7 @@ pub(super) async fn run(
     is_overdue: bool,
 ) -> anyhow::Result<()> {
     let rules = &*own.extractor.current().context("the job has no rules")?;
+    let began_ms = wall_ms();
     let (head, _) = own.frontier.head(own.queue);
     let last = read(&head, Rows::Baseline, None).await?;
     // Without a baseline, only one round goes uncompared.
@@ -124,6 +128,10 @@ pub(super) async fn run(
         pass.remove_gone(&census, &held).await?;
     }
     pass.record_history(&census).await?;
+    if let Some(tables) = &own.tables {
+        let is_idle = census.has_ended && !pass.judge.is_scheduled;
+        Box::pin(tables.heal(own, pass.judge.head.round, began_ms, is_idle, &mut census.shortfalls)).await?;
+    }
     pass.conclude(census.shortfalls, &baseline).await
 }
 
@@ -214,6 +222,7 @@ impl Pass<'_> {
         let has_keys = self.rules.has_keys();
         let mut census =
             Census::new(self.rules, has_keys || self.next_keys(&mut None).await?.is_some(), has_ended);
+        census.accepts_gone = self.judge.accepts_gone;
         let add = |shard: usize, entry: PageEntry| {
             // Without keys, links are not recorded. With them, a page may be newer than the first scan.
             let assumed = (!entry.is_dependent).then_some(Root::Seed);
@@ -349,8 +358,18 @@ impl Pass<'_> {
             let is_wanted = is_back || repeats.contains(&short(page.id));
             let repeat = is_wanted && page.repeats < MAX_REPEATS;
             unsettled += u64::from(is_wanted && !repeat);
-            if repeat || reach != page.stored_reach {
-                edits[usize::from(page.shard)].push(PageEdit { page: page.id, reach: reach.into(), repeat });
+            // A page is not dead before its second reading. As an unlinked one, it would get a third when it is back.
+            let reach =
+                if repeat && page.is_dead && reach == Reach::Unlinked { page.stored_reach } else { reach };
+            let rests = if self.head.has_version(RESTS_SINCE) && !repeat { census.rests(page) } else { 0 };
+            if repeat || reach != page.stored_reach || rests > 0 && (page.is_fresh || self.judge.accepts_gone)
+            {
+                edits[usize::from(page.shard)].push(PageEdit {
+                    page: page.id,
+                    reach: reach.into(),
+                    repeat,
+                    rests,
+                });
             }
         }
         if unsettled > 0 {

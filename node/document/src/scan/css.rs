@@ -92,7 +92,7 @@ fn read_block(parser: &mut Parser<'_>, names_files: bool, nesting: u32, visit: V
     }
 }
 
-/// The references in a page's styles, lazy-loading attributes and preloads, as written. At most [`MAX_LINKS`].
+/// The references in a page's styles, lazy-loading attributes, inline SVG and preloads, as written. At most [`MAX_LINKS`].
 pub fn page(html: &str, syntax: Syntax) -> Vec<String> {
     let (mut tokenizer, mut found) =
         (Tokenizer::new(html, syntax, ElementSet::ALL, ElementSet::default()), Vec::new());
@@ -106,6 +106,11 @@ pub fn page(html: &str, syntax: Syntax) -> Vec<String> {
                 push(&mut found, &attribute.value());
             } else if SOURCE_SETS.into_iter().any(is) {
                 srcset::urls(&attribute.value()).for_each(|reference| push(&mut found, reference));
+            } else if (is("href") || is("xlink:href"))
+                && (tag.element == Element::Img
+                    || tag.element == Element::Other && tokenizer.name(tag) == "use")
+            {
+                push(&mut found, &attribute.value());
             } else if tag.element == Element::Link && is("href") {
                 href.get_or_insert(attribute.value());
             } else if tag.element == Element::Link && is("rel") {

@@ -3,17 +3,20 @@
 use prost::Message as _;
 use serde_json::{Map, Value};
 
-use super::requests::PLAN_KEYS;
-use super::{Scope, forbid};
-use crate::body::read_csv;
-use crate::bound::Bound;
-use crate::budget::Budget;
-use crate::json::memory_size;
-use crate::request::plan::Plan;
-use crate::request::start::{ANY_DAY, MAX_REQUESTS, Start, TOO_MANY, globals};
-use crate::request::values::{End, Step, Values};
-use crate::template::{Template, Variables};
-use crate::yaml::{Result, Yaml, unknown};
+use super::{Scope, forbid, requests::PLAN_KEYS};
+use crate::{
+    body::{read_csv, tidy_csv},
+    bound::Bound,
+    budget::Budget,
+    json::memory_size,
+    request::{
+        plan::Plan,
+        start::{ANY_DAY, MAX_REQUESTS, Start, TOO_MANY, globals},
+        values::{End, Step, Values},
+    },
+    template::{Template, Variables},
+    yaml::{Result, Yaml, unknown},
+};
 
 const MAX_START_BYTES: usize = 256 << 20;
 
@@ -197,7 +200,7 @@ impl Scope {
             }
             Ok(())
         };
-        read_csv(text, add).map_err(|cause| yaml.error(format!("`{name}`: {cause}")))?;
+        read_csv(&tidy_csv(text), add).map_err(|cause| yaml.error(format!("`{name}`: {cause}")))?;
         let known: Vec<&str> = names.iter().map(String::as_str).collect();
         match column {
             _ if !values.is_empty() => Ok(values),

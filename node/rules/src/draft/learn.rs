@@ -15,6 +15,7 @@ use crate::{
     values::collapse_whitespace,
 };
 
+pub(super) const STRUCK_OUT: &str = "del, s, strike, del *, s *, strike *";
 /// Blocks that make a list.
 const MIN_BLOCKS: usize = 3;
 /// Selectors of blocks that are tried.
@@ -81,6 +82,16 @@ impl Example<'_> {
 
 pub(super) fn names_amount(name: &str) -> bool {
     outline::mentions(&outline::name(name), "price cost amount preis prix precio")
+}
+
+fn without_struck_out(candidate: &candidates::Candidate) -> candidates::Candidate {
+    let mut guarded = candidate.clone();
+    if let Some(css) = &mut guarded.css {
+        let plain = quote(css);
+        *css += &format!(":not({STRUCK_OUT})");
+        guarded.selector = guarded.selector.replacen(&plain, &quote(css), 1);
+    }
+    guarded
 }
 
 /// Whether a selector reads a URL, in which a number is no amount.
@@ -220,6 +231,11 @@ fn find(page: &Page<'_>, each: Option<&str>, block: usize, example: &Example<'_>
         })??;
         if example.is_amount() {
             candidates.retain(|candidate| !reads_address(&candidate.selector));
+        }
+        if example.is_amount() && !names_former(example.name) {
+            // With this, the sturdy selectors no longer lose to positions that happen to avoid a former price.
+            let guarded = Vec::from_iter(candidates.iter().map(without_struck_out));
+            candidates.splice(..0, guarded);
         }
         candidates.truncate(MAX_CANDIDATES);
         let mut fields = Vec::new();

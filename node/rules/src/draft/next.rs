@@ -8,7 +8,8 @@ use crate::{content::tag, document::Document, html::attribute, values::collapse_
 
 const SELECTORS: [&str; 6] =
     ["a[rel~=next]", "link[rel~=next]", "a.next", ".next > a", "a[aria-label^=next i]", "a[class*=next i]"];
-const LABELS: [&str; 10] = [
+const LABELS: [&str; 11] = [
+    "older",
     "next",
     "next page",
     "older posts",

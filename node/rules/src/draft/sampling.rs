@@ -1,4 +1,4 @@
-//! Chooses the pages on which a draft is tried, and tells which of them are of its kind.
+//! Chooses the pages on which a draft is tried, and finds the variations of their markup.
 
 use std::collections::HashSet;
 
@@ -8,7 +8,7 @@ use dolomedes_document::{
 };
 use url::Url;
 
-use super::{css, trial::with_root};
+use super::{candidates::names_former, css, outline::quote, trial::with_root};
 use crate::{Page, html::attribute};
 
 const SIBLINGS: usize = 3;
@@ -62,4 +62,42 @@ pub(super) fn links(page: &Page<'_>) -> Vec<Url> {
     others.sort_by_key(|url| depth(url) != depth(page.url));
     others.truncate(UNRELATED);
     [siblings, others].concat()
+}
+
+/// The classes on these pages that may mark a former price.
+pub(super) fn former_classes(pages: &[Page<'_>]) -> Vec<String> {
+    const MAX_CLASSES: usize = 8;
+    let mut all = std::collections::BTreeSet::new();
+    for page in pages {
+        with_root(page, |document, root| {
+            let elements = document.as_html(&root).into_iter().flat_map(|root| root.descendants());
+            let classes = elements
+                .filter_map(|it| attribute(it.value(), "class"))
+                .flat_map(str::split_ascii_whitespace);
+            all.extend(
+                classes.filter(|class| names_former(class) || *class == "line-through").map(css::identifier),
+            );
+        });
+    }
+    all.into_iter().filter(|class| !class.contains('\\')).take(MAX_CLASSES).collect()
+}
+
+/// Widens an `each` to the siblings of its blocks that have the same content under another class, such as a featured product.
+pub(super) fn with_variants(each: &str, page: &Page<'_>) -> Option<String> {
+    let own = each.strip_prefix("css: '")?.strip_suffix('\'').filter(|css| !css.contains('\''))?;
+    let shape = |block: css::Element<'_>| -> HashSet<String> {
+        let inner = block.descendants().skip(1).filter(|it| it.value().is_element());
+        inner.map(|it| css::step(it, css::classes(it).next())).collect()
+    };
+    with_root(page, |document, root| {
+        let root = document.as_html(&root)?;
+        let blocks = css::select(document, root, own);
+        let known: HashSet<_> = blocks.iter().map(|block| block.id()).collect();
+        let wanted = Some(shape(*blocks.first()?)).filter(|shape| shape.len() > 2)?;
+        let mut others = css::children(blocks.first()?.parent()?).filter(|it| !known.contains(&it.id()));
+        let variant = others.find(|it| shape(*it).is_superset(&wanted))?;
+        let step = css::step(variant, Some(css::classes(variant).next()?));
+        let is_exact = css::select(document, root, &step).iter().all(|it| it.parent() == variant.parent());
+        is_exact.then(|| format!("css: {}", quote(&format!("{own}, {step}"))))
+    })?
 }

@@ -9,15 +9,15 @@ use url::Url;
 use super::{
     candidates::names_former,
     learn,
+    learn::STRUCK_OUT,
     outline::{self, Field, Rule, mentions, quote},
     sampling,
     trial::{Trial, is_missing},
 };
 use crate::{Page, RuleSet, extract};
 
-const NOT_STRUCK_OUT: &str = ":not(del, s, strike, del *, s *, strike *)";
 /// The names of fields that identify an item.
-const IDENTIFIERS: [&str; 6] = ["id", "sku", "gtin", "isbn", "url", "link"];
+const IDENTIFIERS: [&str; 6] = ["id", "url", "link", "sku", "gtin", "isbn"];
 /// The link from an entry of a listing to its own page.
 const OWN_LINKS: [&str; 3] = [":is(h1, h2, h3, h4) a", "a:has(h1, h2, h3, h4)", "a:has(img)"];
 /// Directories that hold all pages of a kind. Any other may be one category of many.
@@ -73,13 +73,18 @@ impl Draft {
         let is_listing = rules.iter().all(|rule| rule.each.is_some());
         let mut warnings = Vec::new();
         for rule in &mut rules {
-            avoid_struck_out(rule, page);
+            avoid_struck_out(rule, &[&[*page], others].concat());
+            if let Some(each) = &rule.each
+                && let Some(wider) = sampling::with_variants(each, page)
+            {
+                rule.each = Some(wider);
+            }
             rule.is_listing = is_listing;
             if !is_listing {
                 rule.url = url_pattern(rule, page, others);
             }
-            if is_listing && !examples.is_empty() {
-                add_own_link(rule, page);
+            if is_listing {
+                use_own_link(rule, page, !examples.is_empty());
             }
             rule.key = key(rule, page, others);
         }
@@ -128,30 +133,42 @@ fn are_identifiers<'v>(values: impl IntoIterator<Item = &'v Value>) -> bool {
         && seen.len() > 1
 }
 
-/// Any other page may show a former price first, in the same markup.
-fn avoid_struck_out(rule: &mut Rule, page: &Page<'_>) {
+/// Any page may show a former price first, in the same markup. `pages` begin with the one that the rule was made from.
+fn avoid_struck_out(rule: &mut Rule, pages: &[Page<'_>]) {
     for at in 0..rule.fields.len() {
         let Field { name, selector, is_amount, .. } = &rule.fields[at];
         if !*is_amount && !learn::names_amount(name) || names_former(name) || selector.contains("json: ") {
             continue;
         }
-        let Some((css, options)) = selector.strip_prefix("css: '").and_then(|rest| rest.split_once('\''))
-        else {
+        let plain = selector.clone();
+        let Some((css, options)) = plain.strip_prefix("css: '").and_then(|rest| rest.split_once('\'')) else {
             continue;
         };
+        let css = css.trim_end_matches(&format!(":not({STRUCK_OUT})"));
         // A reduced price is often wrapped in a further element.
         let css = match css.rsplit_once(" > ") {
             Some((outer, inner)) if inner.contains('.') => format!("{outer} {inner}"),
             _ => css.to_owned(),
         };
-        let guarded = format!("css: '{css}{NOT_STRUCK_OUT}'{options}");
-
-        let filled = |rule: &Rule| {
-            items(rule, page).iter().filter(|item| !is_missing(&item[&rule.fields[at].name])).count()
+        let mut values_without = |excluded: &str| {
+            rule.fields[at].selector = format!("css: '{css}:not({excluded})'{options}");
+            let all = pages.iter().flat_map(|page| items(rule, page));
+            Vec::from_iter(
+                all.map(|item| item[&rule.fields[at].name].clone()).filter(|value| !is_missing(value)),
+            )
         };
-        let plain = std::mem::replace(&mut rule.fields[at].selector, guarded);
-        // The field is meant to be the former price.
-        if filled(rule) == 0 {
+
+        let mut excluded = STRUCK_OUT.to_owned();
+        let mut values = values_without(&excluded);
+        for class in sampling::former_classes(pages) {
+            let wider = format!("{excluded}, .{class}, .{class} *");
+            let others = values_without(&wider);
+            if others.len() == values.len() && others != values {
+                (excluded, values) = (wider, others);
+            }
+        }
+        // Without any value left, the field is meant to be the former price.
+        if values_without(&excluded).is_empty() {
             rule.fields[at].selector = plain;
         }
     }
@@ -177,24 +194,24 @@ fn url_pattern(rule: &Rule, page: &Page<'_>, others: &[Page<'_>]) -> Option<Stri
     has_strays.then(|| "^https?://[^/]+/[^/?]+/[^?]".to_owned())
 }
 
-/// Adds the address of each entry's own page, which can be its key.
-fn add_own_link(rule: &mut Rule, page: &Page<'_>) {
-    if rule.fields.iter().any(|field| IDENTIFIERS.contains(&&*field.name)) {
-        return;
-    }
+/// Takes the address of each entry's own page from its heading or image, and not from its first link, which may be a badge.
+fn use_own_link(rule: &mut Rule, page: &Page<'_>, may_add: bool) {
     let selectors = OWN_LINKS.map(|css| format!("css: {}, type: url", quote(css)));
     let Some(trial) = Trial::new("", rule.each.as_deref(), &selectors) else { return };
     let rows = trial.rows(page);
-    for (at, selector) in selectors.into_iter().enumerate() {
-        if are_identifiers(rows.iter().map(|row| &row[at])) {
-            rule.fields.push(Field {
-                name: "link".into(),
-                selector,
-                sample: rows[0][at].to_string(),
-                ..Field::default()
-            });
-            return;
-        }
+    let Some(at) = (0..selectors.len()).find(|at| are_identifiers(rows.iter().map(|row| &row[*at]))) else {
+        return;
+    };
+    let own = Field {
+        name: "link".into(),
+        selector: selectors[at].clone(),
+        sample: rows[0][at].to_string(),
+        ..Field::default()
+    };
+    match rule.fields.iter_mut().find(|field| field.name == "link" || field.name == "url") {
+        Some(field) if field.sample == own.sample => *field = Field { name: field.name.clone(), ..own },
+        None if may_add => rule.fields.push(own),
+        _ => {}
     }
 }
 

@@ -2,9 +2,11 @@
 
 use serde_json::Value;
 
-use super::parameter::Parameter;
-use super::plan::{Context, UrlTemplate, crawlable};
-use super::{Planned, Request};
+use super::{
+    Planned, Request,
+    parameter::Parameter,
+    plan::{Context, UrlTemplate, crawlable},
+};
 use crate::{Data, Ending, Headers, RuleSet, rule::Source, template::Variables};
 
 /// Hashes that are kept of one page.
@@ -81,6 +83,11 @@ pub(crate) struct Stated<'a> {
 }
 
 impl Paging {
+    /// Lets the page have entries that the one before it had.
+    pub fn forget_previous_page(&mut self) {
+        self.last.clear();
+    }
+
     /// The rule that has asked for this page.
     pub fn rule(&self) -> &str {
         &self.rule

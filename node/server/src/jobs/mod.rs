@@ -93,6 +93,7 @@ impl Catalog {
             shard: None,
             hosts: None,
             zone: Arc::default(),
+            items: None,
         }
     }
 }

@@ -144,6 +144,13 @@ impl Policy {
 
     /// Refuses options that jobs may not use.
     pub fn check(&self, options: &JobOptions) -> anyhow::Result<()> {
+        for sink in options.sink.iter().filter_map(|text| RemoteSink::parse(text).ok().flatten()) {
+            ensure!(
+                !sink.uses_files(),
+                "--sink `{}` names a file or socket of a node, which a job cannot use; give a host, a password and --ca-file",
+                sink.name
+            );
+        }
         if !self.restricted {
             return Ok(());
         }

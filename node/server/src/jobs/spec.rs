@@ -91,7 +91,7 @@ impl Spec {
 
     /// Masks all credentials, for display.
     pub(crate) fn redacted(mut self) -> Self {
-        self.options.sink.iter_mut().for_each(|sink| *sink = redact::url(sink));
+        self.options.sink.iter_mut().for_each(|sink| *sink = redact::url_and_query(sink));
         let network = &mut self.options.network;
         self.seeds.iter_mut().chain(&mut network.proxy).for_each(|url| *url = redact::url(url));
         network.middleware.iter_mut().for_each(dolomedes_crawl::middleware::spec::redact);

@@ -10,6 +10,7 @@ pub mod export;
 pub(crate) mod files;
 pub mod handover;
 pub(crate) mod holders;
+mod item_lines;
 mod reader;
 pub(crate) mod requeue;
 pub(crate) mod rollback;

@@ -265,10 +265,12 @@ impl Supervisor {
         if action == Action::Deliver {
             stop.cancel();
         }
+        let store = self.store.clone();
         let run = runner::Run {
             frontier: Frontier::Cluster(Shared {
                 shard,
                 zone: self.zone(),
+                items: Some(Arc::new(move |job| Box::pin(store.clone().item_lines(job)))),
                 ..self.jobs.queue(part.job.0, info.name.clone())
             }),
             job: name.job().to_owned(),

@@ -21,6 +21,8 @@ pub(super) struct Stream {
     /// Random, and the same for the life of the spool.
     pub id: i64,
     pub job: String,
+    /// Tells the job from others of its name.
+    pub job_id: u32,
     /// `JOB-nNODE` in a cluster.
     pub node: Option<String>,
     pub out: PathBuf,

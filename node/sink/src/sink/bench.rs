@@ -61,7 +61,14 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
     spool.sync()?;
 
     let id = fastrand::i64(0..1 << 48);
-    let stream = Stream { id, job: "bench".into(), node: None, out: dir.into(), catalog: Catalog::new(dir) };
+    let stream = Stream {
+        id,
+        job: "bench".into(),
+        job_id: 0,
+        node: None,
+        out: dir.into(),
+        catalog: Catalog::new(dir),
+    };
     let offset = Offset { path: Offset::path(dir, &spec), state: State::default() };
     let destination = spec.target.open(&stream, &offset, &[])?;
     let sink = SinkProgress {

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 
 use super::{
     batch::{Batch, Rejection, Stream},
+    heal::{Repairs, Truth},
     offset::Offset,
     remote::Address,
     table::Schema,
@@ -53,6 +54,11 @@ pub(super) trait Target: Debug + Send + Sync + RefUnwindSafe {
     /// A table of current items that has rows from an earlier standalone crawl, which a new one would never delete.
     async fn leftover(&self, _schemas: &[Schema], _ca: &[u8], _job: &str) -> anyhow::Result<Option<String>> {
         Ok(None)
+    }
+
+    /// For [`Columns::Current`]: makes the job's rows equal to its items. It may block.
+    async fn heal(&self, _truth: &Truth<'_>, _ca: &[u8]) -> anyhow::Result<Vec<Repairs>> {
+        Ok(Vec::new())
     }
 
     /// The same database with other table names, for `bench sink`. `None` if this is not a database.

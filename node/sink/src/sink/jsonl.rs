@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{
     OutDir, Result, Sink,
-    committed::{Committed, CommittedOffsets},
+    committed::{Committed, CommittedFile, CommittedOffsets},
     output::{Output, sync_dir},
 };
 use crate::{record::Envelope, totals::Totals};
@@ -23,6 +23,21 @@ pub struct JsonLines {
 }
 
 impl JsonLines {
+    /// Lets the next [`open`](Self::open) begin a new file, if the crawl's own OUT has lost the old one. Returns whether it has.
+    #[doc(hidden)]
+    pub fn restart_if_rotated(out: &Path, sinks: &Path) -> Result<bool> {
+        let offsets = CommittedOffsets::open(sinks)?;
+        let committed = offsets.load_active(NAME)?.filter(|it| it.files.iter().any(|file| file.bytes > 0));
+        let Some(mut committed) = committed.filter(|_| out.is_dir()) else { return Ok(false) };
+        let out = OutDir::lock(out)?;
+        if out.has_records() || !out.was_claimed_by(&offsets)? {
+            return Ok(false);
+        }
+        committed.files = vec![CommittedFile { name: FILE.to_owned(), ..CommittedFile::default() }];
+        committed.out = out.path().display().to_string();
+        offsets.store(NAME, &committed).map(|()| true)
+    }
+
     /// Creates OUT/pages.jsonl, or truncates it to its committed offset.
     ///
     /// # Errors

@@ -5,7 +5,7 @@ mod clickhouse;
 pub(super) mod csv;
 pub(super) mod parquet;
 mod password;
-mod postgres;
+pub(super) mod postgres;
 mod s3;
 mod stdout;
 

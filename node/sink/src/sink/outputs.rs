@@ -15,6 +15,7 @@ use super::{
     SinkSettings,
     batch::Stream,
     check,
+    heal::Healer,
     offset::{Offset, State},
     output, owner,
     pipeline::Pipeline,
@@ -27,6 +28,8 @@ use crate::totals::Totals;
 pub struct Origin {
     /// The job's name.
     pub job: String,
+    /// Tells the job from others of its name.
+    pub id: u32,
     /// `JOB-nNODE` in a cluster.
     pub node: Option<String>,
     /// The directory of the spool.
@@ -41,6 +44,9 @@ pub struct Outputs {
     pub progress: Progress,
     /// The sinks that are new or take more in this run, and lack the records of earlier ones.
     pub late: Vec<String>,
+    /// Whether one of those has tables that a reconciliation fills.
+    pub has_new_table: bool,
+    healer: Healer,
     files: DeliveryHandle,
     spool: PathBuf,
     cancel: CancellationToken,
@@ -73,6 +79,7 @@ impl Outputs {
         let specs = &settings.sinks.specs;
         let mut offsets = load_offsets(specs, file_offsets, files.released())?;
         let (mut late, mut sinks) = (Vec::new(), Vec::new());
+        let mut has_new_table = false;
         for (spec, Offset { state, .. }) in specs.iter().zip(&mut offsets) {
             let (name, committed) = (spec.name.clone(), state.committed);
             ensure!(
@@ -85,7 +92,10 @@ impl Outputs {
             state.omits_pages = !spec.pages;
             state.omits_items = !spec.items && settings.rules.is_some();
             if (std::mem::replace(&mut state.name, name.clone()).is_empty() || is_wider) && committed > 0 {
-                late.push(name.clone());
+                has_new_table |= spec.has_current_items();
+                if spec.pages || !spec.has_current_items() {
+                    late.push(name.clone());
+                }
             }
             sinks.push(SinkProgress {
                 name,
@@ -107,16 +117,22 @@ impl Outputs {
             progress.lock().boundary = local().map(|(spec, _)| spec.interval).max().map(Boundary::every);
         }
         let (cancel, threads) = (CancellationToken::new(), Mutex::default());
-        let outputs = Self { progress, late, files, spool: origin.spool, cancel, threads };
         let ca = check::read_ca(settings)?;
+        let healer = Healer { sinks: Vec::new(), ca: ca.clone() };
+        let mut outputs =
+            Self { progress, late, has_new_table, healer, files, spool: origin.spool, cancel, threads };
         for (index, (spec, offset)) in specs.iter().cloned().zip(offsets).enumerate() {
             let stream = Stream {
                 id: offset.state.stream,
                 job: origin.job.clone(),
+                job_id: origin.id,
                 node: origin.node.clone(),
                 out: settings.out.to_owned(),
                 catalog: Catalog::new(file_offsets.dir()),
             };
+            if spec.has_current_items() {
+                outputs.healer.sinks.push((spec.clone(), stream.clone()));
+            }
             let destination =
                 spec.target.open(&stream, &offset, &ca).with_context(|| format!("--sink `{}`", spec.name))?;
             offset.truncate_batches(&stream.out, "rejected/", &format!("-{}.jsonl", spec.file_stem()))?;
@@ -165,6 +181,18 @@ impl Outputs {
         of_files
             .map(anyhow::Error::new)
             .or_else(|| self.progress.lock().failure.clone().map(|text| anyhow!(text)))
+    }
+
+    /// Present if a sink has tables of current items.
+    pub fn healer(&self) -> Option<Healer> {
+        (!self.healer.sinks.is_empty()).then(|| self.healer.clone())
+    }
+
+    /// Syncs the default files, and has the other sinks deliver what they have. Blocks.
+    pub fn flush(&self) -> anyhow::Result<()> {
+        self.progress.flush();
+        self.files.flush()?;
+        self.failure().map_or(Ok(()), Err)
     }
 
     /// The totals of the records in the default files.

@@ -177,6 +177,13 @@ impl OutDir {
         remove(&offsets.dir().join(ID_FILE))
     }
 
+    /// Whether the directory names the crawl of `offsets` as its owner, even if its records are gone.
+    pub(super) fn was_claimed_by(&self, offsets: &CommittedOffsets) -> Result<bool> {
+        let owner =
+            read(&self.path.join(OWNER_FILE))?.and_then(|text| serde_json::from_str::<Owner>(&text).ok());
+        Ok(owner.zip(read(&offsets.dir().join(ID_FILE))?).is_some_and(|(owner, id)| owner.id == id))
+    }
+
     pub(super) fn has_records(&self) -> bool {
         fs::metadata(self.path.join(jsonl::FILE)).is_ok_and(|file| file.is_file() && file.len() > 0)
     }

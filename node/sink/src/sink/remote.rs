@@ -5,6 +5,9 @@ use dolomedes_options::{JobOptions, redact};
 
 use super::spec::Spec;
 
+/// The [`Address::credentials`] of a sink that chooses them itself.
+pub(super) const FILES: &str = "files";
+
 /// A place on a server.
 #[derive(Clone, Debug)]
 pub(super) struct Address {
@@ -36,6 +39,11 @@ impl RemoteSink {
             let name = format!("{}/{}", address.server.replacen("://", &user, 1), address.path.join("/"));
             Self { name: name.escape_debug().to_string() + address.query, address }
         }))
+    }
+
+    /// Whether it reads files of this machine, or connects through a socket there.
+    pub fn uses_files(&self) -> bool {
+        self.address.credentials == Some(FILES)
     }
 
     /// Names the credentials of this machine that the sink presents, if any.

@@ -144,6 +144,10 @@ impl Spec {
         Ok(Self { name, identity, target, pages, items, batch_bytes, interval })
     }
 
+    pub(super) fn has_current_items(&self) -> bool {
+        self.items && self.target.input().columns == Some(super::destination::Columns::Current)
+    }
+
     pub(super) fn is_remote(&self) -> bool {
         self.target.location() == Location::Remote
     }

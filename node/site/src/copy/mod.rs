@@ -50,6 +50,8 @@ pub struct Update {
     pub kept: Vec<String>,
     /// The paths that are not updated, because the user has changed them.
     pub edited: Vec<String>,
+    /// The URLs that now answer with nothing, a notice, or a page in place of a file. Their files stay as they were.
+    pub doubtful: Vec<String>,
     /// The URLs that robots.txt disallows.
     pub disallowed: Vec<String>,
     /// The path to open first.
@@ -102,7 +104,10 @@ pub fn update(
         progress(update.files);
     }
 
-    let may_remove = is_complete && is_sound && folder.form != Form::Files;
+    let may_remove = is_complete
+        && !index.entries.values().any(|entry| entry.is_doubtful)
+        && is_sound
+        && folder.form != Form::Files;
     for (entry, body, path) in gone {
         if may_remove
             && (entry.is_gone() || copier.has_moved(entry, body))
@@ -130,6 +135,8 @@ pub fn update(
         update.write(folder, LLMS, path, &Content::Text(text))?;
         update.start = Some(path.clone());
     }
+    update.doubtful =
+        index.entries.values().filter(|entry| entry.is_doubtful).map(|entry| entry.url.clone()).collect();
     let disallowed = index.entries.values().filter(|entry| entry.error.as_deref() == Some("robots"));
     update.disallowed = disallowed.map(|entry| entry.url.clone()).collect();
 

@@ -68,7 +68,9 @@ pub(super) struct DeleteArgs {
 }
 
 pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
-    let mut changes = set_options(&args.changes.0)?;
+    let mut options = args.changes.0.clone();
+    super::sinks::apply_variables(&mut options)?;
+    let mut changes = set_options(&options)?;
     if let Some(Value::Array(steps)) = changes.get_mut("middleware") {
         dolomedes_crawl::middleware::spec::inline_files(steps).map_err(Usage)?;
     }

@@ -259,6 +259,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
                 .text,
         );
     }
+    sinks::apply_variables(&mut options)?;
     dolomedes_crawl::config::transport::embed_identity(&mut options.network).map_err(Usage)?;
     let ca = match options.network.ca_file.take() {
         None => String::new(),

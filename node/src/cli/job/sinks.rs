@@ -66,3 +66,11 @@ pub(super) fn json(node: &v1::JobOnNodeReply) -> Value {
     };
     node.sinks.iter().map(object).collect()
 }
+
+/// Completes the addresses of databases from this machine's environment.
+pub(super) fn apply_variables(options: &mut dolomedes_options::JobOptions) -> anyhow::Result<()> {
+    for warning in dolomedes_sink::sink::apply_variables(&mut options.sink, None)? {
+        eprintln!("warning: {warning}");
+    }
+    Ok(())
+}

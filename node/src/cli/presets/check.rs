@@ -1,6 +1,5 @@
 //! `dolomedes check`: the broken links and anchors of a site.
 
-use crate::cli::crawl::running::Ended;
 use std::io::{self, Write};
 
 use dolomedes_crawl::{config::Preset, crawl::End, status::completeness};
@@ -12,7 +11,12 @@ use dolomedes_site::{
 use serde::Serialize;
 
 use super::{ATTEMPTS_HELP, COOLDOWN_HELP, Flags, counted};
-use crate::cli::{Exit, crawl::running::Run, progress::counter, table::unless_closed};
+use crate::cli::{
+    Exit,
+    crawl::running::{Ended, Run},
+    progress::counter,
+    table::unless_closed,
+};
 
 pub(in crate::cli) const FLAGS: Flags = Flags {
     command: "check",
@@ -58,7 +62,7 @@ pub(in crate::cli) fn run(CheckArgs { strict, options }: CheckArgs) -> anyhow::R
     let (rules, is_json) = (super::canonical_rules(&config), config.output.json);
 
     Run::default()
-        .crawl(config, |ended| conclude(&ended, &Index::read(&ended.summary.out, rules)?, is_json, strict))
+        .crawl(config, |ended| conclude(&ended, &super::read_index(&ended, rules)?, is_json, strict))
 }
 
 fn conclude(ended: &Ended, index: &Index, is_json: bool, strict: bool) -> anyhow::Result<Exit> {

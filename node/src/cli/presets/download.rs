@@ -1,16 +1,13 @@
 //! `dolomedes download`: a site, its text or its files in a folder.
 
-use dolomedes_netproto::wire::v1::Shortfall;
 use std::{io::Write as _, path::Path};
 
 use anyhow::{Context as _, anyhow};
 use dolomedes_crawl::{config::Preset, crawl::End};
+use dolomedes_netproto::wire::v1::Shortfall;
 use dolomedes_options::CrawlOptions;
 use dolomedes_rules::ContentFormat;
-use dolomedes_site::{
-    Index,
-    copy::{self, Folder, Form, Update},
-};
+use dolomedes_site::copy::{self, Folder, Form, Update};
 use serde::Serialize;
 
 use super::{ATTEMPTS_HELP, COOLDOWN_HELP, Flags, counted};
@@ -19,7 +16,7 @@ use crate::cli::{Exit, Usage, crawl::running::Run, progress::counter};
 pub(in crate::cli) const FLAGS: Flags = Flags {
     command: "download",
     groups: "Politeness Scope Budgets",
-    also: "out fresh full",
+    also: "out fresh full refresh retry-failed",
     except: "assets assets-host external-links ignore-query fold-twins",
     common: "out scope exclude max-pages max-depth",
     helps: &[
@@ -27,6 +24,8 @@ pub(in crate::cli) const FLAGS: Flags = Flags {
         COOLDOWN_HELP,
         ("out", "The directory of the copy (required); the same command resumes or updates it"),
         ("fresh", "Crawl from the start, as after a change of scope; the files of the copy stay"),
+        ("refresh", "Update the copy; every later run does"),
+        ("retry-failed", "Fetch the URLs that have failed again; every later run does"),
         ("max-body", "Largest file [default: 1GiB, or 16MiB for Markdown]"),
     ],
 };
@@ -104,18 +103,18 @@ pub(in crate::cli) fn run(
         .with_context(|| format!("cannot use the directory `{}`", root.display()))?;
 
     Run::default().crawl(config, |ended| {
-        let index = Index::read(&ended.summary.out, rules)?;
+        let index = super::read_index(&ended, rules)?;
         let is_complete = ended.is_complete() && ended.summary.end == End::Finished;
         let update = copy::update(&index, &mut folder, is_complete, &mut counter("files written"))
             .with_context(|| format!("in `{}`", root.display()))?;
         warn(&update);
-let mut completeness = ended.watch.completeness();
-if update.is_outage {
-completeness.complete = Some(false);
-completeness.shortfalls.push(Shortfall { kind: "gone_held".to_owned(), count: update.kept.len() as u64,
-cause: "the start page or most others now answer with a 404 or a redirect, so their files are kept".to_owned(),
-remedy: "wait until the site works again, or if it is meant to stay so, run once with --fresh".to_owned(), ..Shortfall::default() });
-}
+        let mut completeness = ended.watch.completeness();
+        let held = held_back(&update);
+        let is_held = !held.is_empty();
+        if is_held {
+            completeness.complete = Some(false);
+            completeness.shortfalls.extend(held);
+        }
         let text = match is_json {
             true => serde_json::to_string(&Summary {
                 end: ended.summary.end,
@@ -126,8 +125,39 @@ remedy: "wait until the site works again, or if it is meant to stay so, run once
             false => headline(&update, &root) + &super::verdict(&ended, &completeness),
         };
         writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-        Ok(match super::exit(&ended, strict) { Exit::Done if strict && update.is_outage => Exit::Incomplete, exit => exit })
+        Ok(match super::exit(&ended, strict) {
+            Exit::Done if strict && is_held => Exit::Incomplete,
+            exit => exit,
+        })
     })
+}
+
+/// The shortfalls for the answers that the copy does not believe.
+fn held_back(update: &Update) -> Vec<Shortfall> {
+    const GONE: &str =
+        "the start page or most others now answer with a 404 or a redirect, so their files are kept";
+    const DOUBTFUL: &str =
+        "the answer is empty, the same as many others, or a page in place of a file, so the old file is kept";
+    const REMEDY: &str =
+        "wait for the site or renew the login, or if it is meant to stay so, pass --fresh once";
+    let mut all = Vec::new();
+    let gone = if update.is_outage { update.kept.len() } else { 0 };
+    for (kind, count, url, cause) in [
+        ("gone_held", gone, None, GONE),
+        ("update_held", update.doubtful.len(), update.doubtful.first(), DOUBTFUL),
+    ] {
+        if count > 0 {
+            all.push(Shortfall {
+                kind: kind.into(),
+                count: count as u64,
+                url: url.cloned().unwrap_or_default(),
+                cause: cause.into(),
+                remedy: REMEDY.into(),
+                retryable: false,
+            });
+        }
+    }
+    all
 }
 
 fn warn(update: &Update) {

@@ -98,6 +98,7 @@ pub(in crate::cli) fn run(MapArgs { quick, strict, options }: MapArgs) -> anyhow
     let files = ["pages.jsonl", SKIPPED_FILE].map(|name| (config.job.out.join(name), 0));
     let mut printer = Printer { files, printed: HashSet::new(), disallowed: 0, is_json: config.output.json };
 
+    let rules = super::canonical_rules(&config);
     let run = Run::default();
     let (screen, stop) = (run.screen.clone(), run.stop.clone());
     let (is_running, has_ended) = mpsc::channel::<()>();
@@ -117,6 +118,7 @@ pub(in crate::cli) fn run(MapArgs { quick, strict, options }: MapArgs) -> anyhow
             Ok(printer) => printer,
             Err(error) => return unless_closed(Err(error)).map(|()| Exit::Done),
         };
+        super::read_index(&ended, rules)?;
         if printer.disallowed > 0 {
             eprintln!("robots.txt disallows {}", counted(printer.disallowed, "further URL"));
         }

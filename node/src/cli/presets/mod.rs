@@ -155,3 +155,19 @@ pub(super) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
         count => format!("{count} {noun}s"),
     }
 }
+
+/// Refuses a start page that has redirected to a login.
+fn check_landing(url: &url::Url) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !dolomedes_crawl::crawl::is_sign_in_page(url),
+        "the page redirects to a login, {}; pass a valid cookie with --header, or log in with --middleware",
+        &url[..url::Position::AfterPath]
+    );
+    Ok(())
+}
+
+fn read_index(ended: &Ended, rules: CanonicalRules) -> anyhow::Result<dolomedes_site::Index> {
+    let index = dolomedes_site::Index::read(&ended.summary.out, rules)?;
+    index.landings().try_for_each(|url| check_landing(&url))?;
+    Ok(index)
+}

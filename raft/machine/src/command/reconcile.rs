@@ -17,6 +17,8 @@ use super::{
 
 /// The cluster version that introduced it.
 pub const SINCE: u32 = 4;
+/// The one that introduced [`PageEdit::rests`].
+pub const RESTS_SINCE: u32 = 5;
 /// How long [`Step::Lease`] keeps other workers out.
 pub const LEASE_MS: u64 = 10_000;
 
@@ -90,6 +92,9 @@ pub struct PageEdit {
     /// Whether to visit it again in this round.
     #[prost(bool, tag = "3")]
     pub repeat: bool,
+    /// The rounds that leave it out after its last visit. Its shortfalls end too. Only from cluster version [`RESTS_SINCE`].
+    #[prost(uint32, tag = "4")]
+    pub rests: u32,
 }
 
 /// The result of a reconciliation. It stands until the next.
@@ -192,6 +197,9 @@ pub struct Status {
     /// When its schedule next makes a message ready.
     #[prost(uint64, optional, tag = "9")]
     pub next_due: Option<u64>,
+    /// The messages that it has ended in all rounds. `None` from an older node.
+    #[prost(uint64, optional, tag = "10")]
+    pub results: Option<u64>,
 }
 
 /// A message that has ended at least once, or is dependent.

@@ -97,6 +97,11 @@ impl ApplyContext<'_, '_> {
         for edit in edits {
             let Some(mut row) = self.tracked(id, edit.page.into())? else { continue };
             row.reach = edit.reach;
+            if std::mem::replace(&mut row.rests, edit.rests) != edit.rests {
+                let interval_ms = row.interval_ms;
+                self.set_due(id, edit.page.into(), &mut row, interval_ms)?;
+                self.replace_shortfalls(id, edit.page.into(), &mut row, &[])?;
+            }
             if edit.repeat && self.repeat_one(id, &mut row)? {
                 repeated += 1;
             }

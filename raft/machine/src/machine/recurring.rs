@@ -230,6 +230,7 @@ impl ApplyContext<'_, '_> {
             former = row.replace_former(kept);
         }
         row.ended_at = self.now;
+        row.rests = 0;
         row.has_links = visit.is_some_and(|visit| visit.has_links);
         row.round = if row.dependent { row.round } else { round };
         let (rank, interval_ms) = visit.map_or((row.rank, row.interval_ms), |it| (it.rank, it.interval_ms));
@@ -376,7 +377,8 @@ impl ApplyContext<'_, '_> {
         }
         let Some(rounds) = &mut self.existing(id)?.rounds else { return Ok(()) };
         let Some(schedule) = rounds.schedule.filter(|_| !row.dependent) else { return Ok(()) };
-        let due = row.ended_at.saturating_add(schedule.bound(interval_ms));
+        let due =
+            row.ended_at.saturating_add(schedule.bound(interval_ms).saturating_mul(u64::from(row.rests) + 1));
         rounds.due_from = Some(rounds.due_from.map_or(due, |from| from.min(due)));
         row.due = Some(due);
         self.store.rows.put(Family::State, self.tables.due(id, due, fingerprint), Vec::new());

@@ -247,7 +247,9 @@ impl ApplyContext<'_, '_> {
         match fingerprint.zip(tracked) {
             None if drops => return self.delete_ended(id, message, at),
             Some((_, tracked)) if tracked.dependent => return Ok(()),
-            Some((fingerprint, mut tracked)) if !pass.refresh || tracked.round >= round => {
+            Some((fingerprint, mut tracked))
+                if !pass.refresh || tracked.round.saturating_add(tracked.rests.into()) >= round =>
+            {
                 let interval_ms = tracked.interval_ms;
                 self.set_due(id, fingerprint, &mut tracked, interval_ms)?;
                 self.track(id, fingerprint, &tracked);

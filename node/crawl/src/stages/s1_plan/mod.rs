@@ -168,6 +168,14 @@ impl Planner {
             // Unreadable memory only makes the page count as new.
             _ => Memory::decode(revisit.granted.memory.clone()).unwrap_or_default(),
         };
+        // The request knows the page before it as that was. Its entries may since have moved here, and keys drop true repeats.
+        if (revisit.granted.lost || revisit.granted.is_repeat)
+            && let Some(request) = &mut revisit.request
+            && let Some(paging) = &mut Arc::make_mut(request).paging
+            && rules.and_then(|rules| rules.profile(paging.rule())).is_some_and(|rule| !rule.key.is_empty())
+        {
+            paging.forget_previous_page();
+        }
         let identity = match &revisit.request {
             Some(request) => self.links.identity(&work.task.url, request),
             None => self.links.fingerprint(&work.task.url),

@@ -159,6 +159,7 @@ impl Found {
         let is_sitemap = end.outcome() == UrlOutcome::Sitemap && coverage == Coverage::Whole;
         contents.leads_on |= is_sitemap;
         contents.is_disallowed = end.error() == Some(ErrorCode::NotRequested(NotRequested::Robots));
+        contents.is_refused = matches!(end.error(), Some(ErrorCode::Status(401 | 403 | 451)));
         contents.is_post = !plan.is_repeatable();
         contents.listing =
             self.listed.or(expected).map(|it| it.rule).or(contents.listing).or(is_sitemap.then(String::new));

@@ -85,6 +85,7 @@ pub(super) async fn add(
         closing: Default::default(),
         shard: None,
         hosts: None,
+        items: None,
     });
     tokio::time::timeout(service.0.node.extend(STORE_TIMEOUT), sites::store(&frontier, &name, new_sites))
         .await

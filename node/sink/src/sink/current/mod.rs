@@ -31,6 +31,14 @@ struct Head<'a> {
     version: Option<u64>,
 }
 
+/// A place in the lines.
+#[derive(Default)]
+pub(super) struct Position {
+    file: usize,
+    offset: u64,
+    line: u64,
+}
+
 /// A selection of the lines of some files.
 pub struct CurrentItems {
     /// Each with its name, and its length when it was first read.
@@ -39,6 +47,8 @@ pub struct CurrentItems {
     selected: Vec<u64>,
     /// Whether the output has only the fields, without the id, URL and time of each item.
     pub is_bare: bool,
+    /// The time of the earliest line.
+    pub(super) began_ms: u64,
     /// The only rule whose table is written.
     pub rule: Option<String>,
 }
@@ -54,19 +64,23 @@ impl CurrentItems {
         max_ids: usize,
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<Self> {
-        let mut this = Self { files: Vec::new(), selected: Vec::new(), is_bare: false, rule: None };
+        let mut this =
+            Self { files: Vec::new(), selected: Vec::new(), is_bare: false, rule: None, began_ms: 0 };
         for (name, file) in files {
             let length = file.metadata()?.len();
             this.files.push((name, file, length));
         }
         let mut index = BufWriter::new(tempfile::tempfile().context(TEMPORARY)?);
+        let mut began_ms = u64::MAX;
         let lines = this.scan(|number, line, (name, at)| {
             progress(number);
             let entry = entry(number, line)
                 .with_context(|| format!("line {at} of `{name}` is not an item; repair or remove it"))?;
+            began_ms = began_ms.min(entry[3]);
             index.write_all(entry.map(u64::to_le_bytes).as_flattened()).context(TEMPORARY)
         })?;
         let index = index.into_inner().context(TEMPORARY)?;
+        this.began_ms = began_ms;
         this.selected = vec![0; lines.div_ceil(64) as usize];
         // Each pass takes the ids from `first` on, and halves its range whenever that has too many.
         let mut next = Some(0);
@@ -127,6 +141,41 @@ impl CurrentItems {
 
     fn is_selected(&self, number: u64) -> bool {
         self.selected.get((number / 64) as usize).is_some_and(|bits| bits >> (number % 64) & 1 == 1)
+    }
+
+    /// The next lines after `position`, about `bytes` of them, each with whether it is current. Empty at the end.
+    pub(super) fn next_lines(
+        &self,
+        position: &mut Position,
+        bytes: usize,
+    ) -> anyhow::Result<Vec<(bytes::Bytes, bool)>> {
+        let mut lines = Vec::new();
+        while lines.is_empty()
+            && let Some((_, file, length)) = self.files.get(position.file)
+        {
+            let mut reader = BufReader::with_capacity(1 << 16, file);
+            reader.seek(std::io::SeekFrom::Start(position.offset))?;
+            let mut reader = reader.take(length.saturating_sub(position.offset));
+            let mut block = crate::record::read_block(&mut reader, bytes)?;
+            reader.read_until(b'\n', &mut block)?;
+            position.offset += block.len() as u64;
+            if block.is_empty() {
+                *position = Position { file: position.file + 1, offset: 0, line: position.line };
+            }
+            let block = bytes::Bytes::from(block);
+            let mut start = 0;
+            for end in memchr::memchr_iter(b'\n', &block) {
+                let line = block[start..end].trim_ascii();
+                start = end + 1;
+                if !line.is_empty() {
+                    lines.push((block.slice_ref(line), self.is_selected(position.line)));
+                    position.line += 1;
+                }
+            }
+            // As in `scan`, a whole item counts without its line feed.
+            position.line += u64::from(entry(0, &block[start..]).is_ok());
+        }
+        Ok(lines)
     }
 
     fn for_each(&self, mut visit: impl FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {

@@ -167,7 +167,12 @@ async fn fetch(
         let deadline =
             tokio::time::Instant::now() + MAX_WAIT + Duration::from_millis(config.run.delay_ms) * 2;
         let (error, may_pass) = match scraper.fetch(url.clone(), request.clone(), rules, deadline).await {
-            Ok(page) if page.status.is_success() => return Ok(page),
+            Ok(page) if page.status.is_success() => {
+                if page.input.url.path().trim_end_matches('/') != url.path().trim_end_matches('/') {
+                    super::check_landing(&page.input.url)?;
+                }
+                return Ok(page);
+            }
             Ok(page) => (
                 anyhow!("{} has status {}", page.input.url, page.status),
                 matches!(page.status.as_u16(), 408 | 429 | 500 | 502..=504),

@@ -114,5 +114,8 @@ fn status(id: QueueId, queue: &Queue, now: LogTime) -> Status {
         is_over_key_budget: false,
         spent: Amount { units, bytes },
         next_due: rounds.due_from,
+        results: Some(
+            queue.counters.done.saturating_add(queue.counters.dead).saturating_add(rounds.past_results),
+        ),
     }
 }

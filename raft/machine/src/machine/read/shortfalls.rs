@@ -62,7 +62,8 @@ impl State<'_> {
             if let Some(fingerprint) = Recurring::wrap(&letter.message.payload).fingerprint
                 && let Some(row) =
                     self.reader.get(Family::State, &self.tables.tracked(queue, fingerprint.into()))?
-                && !Tracked::from_row(row)?.shortfalls.is_empty()
+                && let tracked = Tracked::from_row(row)?
+                && (!tracked.shortfalls.is_empty() || tracked.rests > 0)
             {
                 continue;
             }

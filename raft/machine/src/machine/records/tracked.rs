@@ -76,6 +76,9 @@ pub(in crate::machine) struct Tracked {
     /// That of its last [`Visit`](crate::command::rounds::Visit).
     #[prost(uint64, optional, tag = "25")]
     pub unchanged_since: Option<u64>,
+    /// See [`PageEdit::rests`](crate::command::reconcile::PageEdit::rests). Its next visit resets it.
+    #[prost(uint32, tag = "26")]
+    pub rests: u32,
 }
 
 impl Tracked {

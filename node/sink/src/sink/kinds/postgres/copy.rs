@@ -30,6 +30,8 @@ fn scalar(cell: &Cell, out: &mut String) -> bool {
     match cell {
         Cell::Bool(value) => write!(out, "{value}").is_ok(),
         Cell::Integer(value) => write!(out, "{value}").is_ok(),
+        // The owner may have made the column an integer.
+        Cell::Number(value) if value.fract() == 0.0 && value.abs() < 1e18 => write!(out, "{value}").is_ok(),
         Cell::Number(value) => write!(out, "{value:?}").is_ok(),
         Cell::Time(ms) => {
             let time = DateTime::from_timestamp_millis(*ms).filter(|time| (1..=9_999).contains(&time.year()));

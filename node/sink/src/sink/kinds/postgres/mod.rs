@@ -1,10 +1,15 @@
 //! `--sink postgres://…`: one table of current items for each rule, and one of page records. A batch is committed together with
 //! its offset, so a repeated one is recognized.
 
+mod connect;
 mod copy;
+mod digest;
+mod heal;
 mod server;
 mod session;
 mod sql;
+mod tls;
+pub(in crate::sink) mod variables;
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,13 +17,14 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 
 use self::{
-    server::{PASSWORD, Server},
+    server::{PASSWORD, Security, Server},
     session::Session,
 };
 use super::Kind;
 use crate::sink::{
     batch::{Batch, Rejection, Stream},
     destination::{Columns, Destination, Input, Location, Target, Waking},
+    heal::{Repairs, Truth},
     offset::Offset,
     remote::Address,
     table::Schema,
@@ -38,7 +44,7 @@ pub(super) const KIND: Kind = Kind {
 #[async_trait]
 impl Target for Server {
     fn name(&self) -> String {
-        format!("postgres://{}:{}/{}", self.host, self.port, self.tables())
+        format!("postgres://{}/{}{}", self.authority(), self.tables(), self.schema_note())
     }
 
     fn identity(&self) -> String {
@@ -51,11 +57,18 @@ impl Target for Server {
 
     fn address(&self) -> Option<Address> {
         Some(Address {
-            server: format!("postgres://{}:{}", self.host, self.port),
-            query: if self.tls || self.is_local { "" } else { "?sslmode=disable" },
+            server: format!("postgres://{}", self.authority()),
+            query: if self.security == Security::Verified || self.is_local() {
+                ""
+            } else {
+                "?sslmode=disable"
+            },
             user: Some(self.user.clone()),
             path: vec![self.database.clone()],
-            credentials: PASSWORD.variable(self.password.as_deref()),
+            credentials: self
+                .uses_files()
+                .then_some(crate::sink::remote::FILES)
+                .or(PASSWORD.variable(self.password.as_deref())),
         })
     }
 
@@ -63,12 +76,13 @@ impl Target for Server {
         Input { records: false, columns: Some(Columns::Current), warc: false }
     }
 
-    fn open(&self, stream: &Stream, _: &Offset, ca: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
+    fn open(&self, stream: &Stream, offset: &Offset, ca: &[u8]) -> anyhow::Result<Box<dyn Destination>> {
         Ok(Box::new(Postgres {
             server: self.clone(),
             ca: ca.to_vec(),
             stream: stream.clone(),
             session: None,
+            attempted: offset.state.begun,
         }))
     }
 
@@ -91,6 +105,10 @@ impl Target for Server {
         Ok(None)
     }
 
+    async fn heal(&self, truth: &Truth<'_>, ca: &[u8]) -> anyhow::Result<Vec<Repairs>> {
+        heal::run(&Session::open(self, ca).await?, truth).await
+    }
+
     fn with_table_prefix(&self, prefix: &str) -> Option<Arc<dyn Target>> {
         Some(Arc::new(Self { prefix: self.prefix.clone() + prefix, ..self.clone() }))
     }
@@ -102,6 +120,8 @@ struct Postgres {
     stream: Stream,
     /// Present only if the last batch succeeded.
     session: Option<Session>,
+    /// The end of the last batch that may have been committed.
+    attempted: u64,
 }
 
 #[async_trait]
@@ -110,12 +130,12 @@ impl Destination for Postgres {
         let write = async {
             // The server may have closed it between two rounds.
             let open = self.session.take().filter(|session| !session.is_closed());
-            let is_first = open.is_none();
             let session = match open {
                 Some(session) => session,
                 None => Session::open(&self.server, &self.ca).await?,
             };
-            let rejected = session.write(batch, &self.stream, is_first).await?;
+            let is_repeat = std::mem::replace(&mut self.attempted, *batch.range.end()) == *batch.range.end();
+            let rejected = session.write(batch, &self.stream, is_repeat).await?;
             self.session = Some(session);
             Ok(rejected.into_iter().map(|(line, reason)| Rejection { line: line.into(), reason }).collect())
         };

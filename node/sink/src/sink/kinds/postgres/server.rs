@@ -1,133 +1,217 @@
-//! The address in `--sink postgres://…`, and connections to it.
+//! The address in `--sink postgres://…`, as libpq reads it. A core.
 
-use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
+use std::{fmt, net::IpAddr, time::Duration};
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use percent_encoding::percent_decode_str;
-use rustls::pki_types::ServerName;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
-    net::TcpStream,
-};
-use tokio_postgres::{Client, Config, NoTls, config::SslMode};
-use tokio_util::task::AbortOnDropHandle;
-use url::Url;
 
-use crate::sink::{destination::Unreachable, kinds::password::Password, spec::Parameters};
+use crate::sink::{kinds::password::Password, spec::Parameters};
 
 pub(super) const PASSWORD: Password = Password { plain: "PGPASSWORD", file: "PGPASSWORD_FILE" };
+const FORM: &str =
+    "expected postgres://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], with special characters percent-encoded";
+const DEFAULT_SOCKETS: &str = "/var/run/postgresql";
+const MAX_HOSTS: usize = 16;
+/// For all hosts together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// The protocol's `SSLRequest`: its length, and the code 1234.5679.
-const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+/// Parameters for what the sink does anyway: it finds dead connections by its own timeouts, and the server converts its UTF-8.
+const SATISFIED: [&str; 7] = [
+    "keepalives",
+    "keepalives_idle",
+    "keepalives_interval",
+    "keepalives_count",
+    "tcp_user_timeout",
+    "client_encoding",
+    "fallback_application_name",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Security {
+    Plain,
+    /// TLS without a check of the certificate, if the server has it.
+    Preferred,
+    Verified,
+}
 
 #[derive(Clone)]
 pub(super) struct Server {
-    pub host: String,
-    pub port: u16,
-    pub tls: bool,
-    /// Whether the host is a loopback address.
-    pub is_local: bool,
+    /// Names, addresses or directories of sockets, each with its port. The first that can be written to is used.
+    pub hosts: Vec<(String, u16)>,
+    pub security: Security,
     pub user: String,
     pub password: Option<String>,
     pub database: String,
     /// Starts every table name.
     pub prefix: String,
+    /// For each host.
+    pub timeout: Duration,
+    pub options: Option<String>,
+    pub application: String,
+    pub password_file: Option<String>,
+    pub root_file: Option<String>,
+    pub certificate_file: Option<String>,
+    pub key_file: Option<String>,
 }
 
 impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Server").field("host", &self.host).finish_non_exhaustive()
+        f.debug_struct("Server").field("hosts", &self.hosts).finish_non_exhaustive()
     }
 }
 
-/// Dropping it closes the socket, which rolls back its transaction.
-pub(super) struct Connection {
-    pub client: Client,
-    _task: AbortOnDropHandle<Result<(), tokio_postgres::Error>>,
+/// The parts of an address before its query, decoded. Those that it leaves out are empty.
+pub(super) struct Parts {
+    pub user: String,
+    pub password: String,
+    pub hosts: String,
+    pub ports: String,
+    pub database: String,
+}
+
+impl Parts {
+    pub(super) fn of(text: &str) -> anyhow::Result<Self> {
+        let decode = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
+        let (_, rest) = text.split_once("://").context(FORM)?;
+        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let database = database.trim_matches('/');
+        ensure!(!database.contains(['/', '@']) && !text.contains('#'), FORM);
+        let (login, places) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let (hosts, ports): (Vec<_>, Vec<_>) = places
+            .split(',')
+            .map(|place| place.rsplit_once(':').filter(|_| !place.ends_with(']')).unwrap_or((place, "")))
+            .unzip();
+        Ok(Self {
+            user: decode(user),
+            password: decode(password),
+            hosts: decode(&hosts.join(",")),
+            ports: ports.join(","),
+            database: decode(database),
+        })
+    }
+}
+
+fn hosts(names: &str, ports: &str) -> anyhow::Result<Vec<(String, u16)>> {
+    let count = names.split(',').count();
+    ensure!(
+        count <= MAX_HOSTS && [1, count].contains(&ports.split(',').count()),
+        "give up to {MAX_HOSTS} hosts, with one port or one for each"
+    );
+    let mut all = Vec::new();
+    for (name, port) in names.split(',').zip(ports.split(',').cycle()) {
+        let name = match name {
+            "" => DEFAULT_SOCKETS.to_owned(),
+            path if path.starts_with('/') => path.to_owned(),
+            name => name.trim_matches(['[', ']']).to_ascii_lowercase(),
+        };
+        ensure!(
+            !name.contains(|c: char| c.is_control() || c == '@')
+                && (!name.contains(':') || name.parse::<IpAddr>().is_ok() || name.starts_with('/')),
+            FORM
+        );
+        all.push((name, if port.is_empty() { 5432 } else { port.parse().ok().context(FORM)? }));
+    }
+    Ok(all)
 }
 
 impl Server {
     pub(super) fn parse(text: &str, parameters: &mut Parameters) -> anyhow::Result<Self> {
-        const FORM: &str = "expected postgres://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], with special characters percent-encoded";
-        let url = Url::parse(text).ok().filter(|url| url.fragment().is_none()).context(FORM)?;
-        let decode = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
-        let host = url.host_str().filter(|host| !host.is_empty()).context(FORM)?.to_ascii_lowercase();
-        let database = url.path().trim_matches('/');
-        ensure!(!database.contains(['/', '@']), FORM);
-        let is_local = host == "localhost"
-            || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        let tls = match parameters.take("sslmode").as_deref() {
-            None => !is_local,
-            Some("disable") => false,
-            Some("require" | "verify-ca" | "verify-full") => true,
-            Some(_) => bail!("`sslmode` must be disable or verify-full"),
-        };
-        let user = if url.username().is_empty() { "postgres".to_owned() } else { decode(url.username()) };
-        Ok(Self {
-            host,
-            port: url.port().unwrap_or(5432),
-            tls,
-            is_local,
-            password: url.password().map(decode),
-            database: if database.is_empty() { user.clone() } else { decode(database) },
+        let parts = Parts::of(text)?;
+        let mut take =
+            |key, written: String| Some(parameters.take(key).unwrap_or(written)).filter(|it| !it.is_empty());
+        let hosts = hosts(
+            &take("host", parts.hosts).unwrap_or_default(),
+            &take("port", parts.ports).unwrap_or_default(),
+        )?;
+        let user = take("user", parts.user).unwrap_or_else(|| "postgres".to_owned());
+        let password = take("password", parts.password);
+        let database = take("dbname", parts.database).unwrap_or_else(|| user.clone());
+        let seconds = parameters
+            .take("connect_timeout")
+            .map(|it| it.parse::<u32>())
+            .transpose()
+            .ok()
+            .context("`connect_timeout` must be a number of seconds")?;
+
+        for key in SATISFIED {
+            parameters.take(key);
+        }
+        for (key, values) in [
+            ("target_session_attrs", "any, read-write, primary"),
+            ("gssencmode", "disable, prefer"),
+            ("channel_binding", "disable, prefer"),
+        ] {
+            ensure!(
+                parameters.take(key).is_none_or(|value| values.split(", ").any(|it| it == value)),
+                "`{key}` must be one of {values}"
+            );
+        }
+        let mut server = Self {
+            timeout: seconds
+                .filter(|it| *it > 0)
+                .map_or(CONNECT_TIMEOUT / hosts.len() as u32, |it| Duration::from_secs(it.into())),
+            hosts,
+            security: Security::Verified,
             user,
+            password,
+            database,
             prefix: parameters.take("prefix").unwrap_or_default(),
+            options: parameters.take("options"),
+            application: parameters.take("application_name").unwrap_or_else(|| "dolomedes".to_owned()),
+            password_file: parameters.take("passfile"),
+            root_file: parameters.take("sslrootcert").filter(|it| it != "system"),
+            certificate_file: parameters.take("sslcert"),
+            key_file: parameters.take("sslkey"),
+        };
+        server.security = match parameters.take("sslmode").as_deref() {
+            None if server.is_local() => Security::Plain,
+            Some("disable") => Security::Plain,
+            Some("allow" | "prefer") => Security::Preferred,
+            None | Some("require" | "verify-ca" | "verify-full") => Security::Verified,
+            Some(_) => bail!("`sslmode` must be disable, prefer or verify-full"),
+        };
+        Ok(server)
+    }
+
+    /// Whether every host is this machine.
+    pub(super) fn is_local(&self) -> bool {
+        self.hosts.iter().all(|(host, _)| {
+            host == "localhost"
+                || host.starts_with('/')
+                || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
         })
+    }
+
+    /// Whether it reads files of this machine, or connects through a socket, which tells the server who runs it.
+    pub(super) fn uses_files(&self) -> bool {
+        [&self.password_file, &self.root_file, &self.certificate_file, &self.key_file]
+            .iter()
+            .any(|it| it.is_some())
+            || self.hosts.iter().any(|(host, _)| host.starts_with('/'))
+    }
+
+    /// The hosts with their ports.
+    pub(super) fn authority(&self) -> String {
+        let shown = |(host, port): &(String, u16)| match host.parse() {
+            Ok(ip) => std::net::SocketAddr::new(ip, *port).to_string(),
+            Err(_) => format!("{}:{port}", host.replace('/', "%2F")),
+        };
+        Vec::from_iter(self.hosts.iter().map(shown)).join(",")
+    }
+
+    /// Names the schema, if `options` choose one.
+    pub(super) fn schema_note(&self) -> String {
+        let path = self
+            .options
+            .as_deref()
+            .and_then(|options| options.split_once("search_path=")?.1.split(' ').next());
+        path.map(|path| format!(" (schema {})", path.escape_debug())).unwrap_or_default()
     }
 
     pub(super) fn tables(&self) -> String {
         match self.prefix.as_str() {
             "" => self.database.clone(),
             prefix => format!("{}?prefix={prefix}", self.database),
-        }
-    }
-
-    pub(super) async fn connect(&self, ca: &[u8]) -> anyhow::Result<Connection> {
-        let host = self.host.trim_matches(['[', ']']);
-        let connect = async {
-            let mut socket = TcpStream::connect((host, self.port)).await.context(Unreachable)?;
-            socket.set_nodelay(true)?;
-            if !self.tls {
-                return self.log_in(socket).await;
-            }
-            socket.write_all(&SSL_REQUEST).await.context(Unreachable)?;
-            ensure!(
-                socket.read_u8().await.context(Unreachable)? == b'S',
-                "the server has no TLS; check the port, or add `?sslmode=disable`"
-            );
-            let mut config = dolomedes_netproto::fetch::tls_config((!ca.is_empty()).then_some(ca))?;
-            config.alpn_protocols = vec![b"postgresql".to_vec()];
-            let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-            let secured = connector.connect(ServerName::try_from(host.to_owned())?, socket).await;
-            self.log_in(secured.context("TLS failed; pass --ca-file, or add `?sslmode=disable`")?).await
-        };
-        let silent = |_| anyhow!("no answer in {CONNECT_TIMEOUT:?}; check the port").context(Unreachable);
-        tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(connect)).await.map_err(silent)?
-    }
-
-    async fn log_in(
-        &self,
-        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    ) -> anyhow::Result<Connection> {
-        let mut config = Config::new();
-        config.user(&self.user).dbname(&self.database).application_name("dolomedes");
-        // The socket is secured already.
-        config.ssl_mode(SslMode::Disable).password(PASSWORD.read(self.password.as_deref())?);
-        let error = match config.connect_raw(socket, NoTls).await {
-            Ok((client, connection)) => {
-                return Ok(Connection { client, _task: AbortOnDropHandle::new(tokio::spawn(connection)) });
-            }
-            Err(error) => error,
-        };
-        // These classes say that the server is full, starting or stopping.
-        match error.as_db_error().filter(|error| !matches!(error.code().code().get(..2), Some("53" | "57"))) {
-            Some(refusal) => bail!(
-                "login failed: {}; check the user, the database, and {} or {}",
-                refusal.message(),
-                PASSWORD.plain,
-                PASSWORD.file
-            ),
-            None => Err(anyhow::Error::new(error).context(Unreachable)),
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Writes batches over one connection. Drop it after any error.
+//!
+//! Statements are unnamed, because a pooler may give each transaction another server.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -6,11 +8,13 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use futures_util::SinkExt as _;
 use serde::{Deserialize, Serialize};
-use tokio_postgres::{Client, Error};
+use serde_json::Value;
+use tokio_postgres::{Client, Error, SimpleQueryMessage, types::Type};
 
 use super::{
+    connect::Connection,
     copy,
-    server::{Connection, Server},
+    server::Server,
     sql::{self, Existing, Load, Names},
 };
 use crate::sink::{
@@ -22,15 +26,14 @@ use crate::sink::{
 const COPY_ROWS: usize = 512;
 /// How long a node may lag behind a deletion.
 const TOMBSTONE_AGE: &str = "90 days";
-const REFILL: &str = "to fill it again, empty the tables and crawl with --fresh, or submit a new job";
 
 /// A line and the reason why it is rejected.
 pub(super) type Rejected = Vec<(String, String)>;
 
 /// What a deletion needs of a `gone` line.
 #[derive(Deserialize, Serialize)]
-struct Removal<'a> {
-    id: &'a str,
+pub(super) struct Removal<'a> {
+    pub id: &'a str,
     #[serde(skip_serializing)]
     rule: String,
     fetched_at: &'a str,
@@ -40,7 +43,7 @@ struct Removal<'a> {
 }
 
 /// Rows that one statement writes.
-enum Write<'a> {
+pub(super) enum Write<'a> {
     Load(&'a Load, &'a Table),
     Delete { statement: &'a str, job: &'a str, removals: &'a [Removal<'a>] },
 }
@@ -56,6 +59,23 @@ fn blames_row(error: &Error) -> Option<&str> {
     let code = error.code().code();
     (code.starts_with("22") || code.starts_with("23") || matches!(code, "54000" | "P0001"))
         .then(|| error.message())
+}
+
+/// The entry of `filled` that says which job a stream belongs to.
+pub(super) fn job_mark(stream: &Stream) -> String {
+    format!("#{}#{:x}", stream.job, stream.job_id)
+}
+
+/// JSON that a database in any encoding can store.
+fn ascii_json(rejected: &Rejected) -> serde_json::Result<String> {
+    let mut text = String::new();
+    for unit in serde_json::to_string(rejected)?.encode_utf16() {
+        match u8::try_from(unit).ok().filter(u8::is_ascii) {
+            Some(byte) => text.push(byte.into()),
+            None => text += &format!("\\u{unit:04x}"),
+        }
+    }
+    Ok(text)
 }
 
 /// The rows to write. One statement cannot update an item twice, so only its newest counts.
@@ -93,7 +113,7 @@ impl Session {
         Ok(session)
     }
 
-    fn client(&self) -> &Client {
+    pub(super) fn client(&self) -> &Client {
         &self.connection.client
     }
 
@@ -101,19 +121,76 @@ impl Session {
         self.client().is_closed()
     }
 
-    async fn columns(&self, table: &str) -> Result<Existing, Error> {
-        let rows = self.client().query(sql::COLUMNS, &[&table]).await?;
+    pub(super) async fn columns(&self, table: &str) -> Result<Existing, Error> {
+        let rows = self.client().query_typed(sql::COLUMNS, &[(&table, Type::TEXT)]).await?;
         rows.iter().map(|row| Ok((row.try_get(0)?, (row.try_get(1)?, row.try_get(2)?)))).collect()
     }
 
+    /// The columns that the owner has changed between text and a number or boolean. Their values came from a field of the present
+    /// type, which tells that from a field whose type has changed.
+    async fn retyped(&self, schema: &Schema, table: &str, existing: &Existing) -> Result<Vec<String>, Error> {
+        let in_json = |kind: &str| match kind {
+            "double precision" => "number",
+            "boolean" => "boolean",
+            _ if kind.ends_with("[]") => "array",
+            _ => "string",
+        };
+        let mut retyped = Vec::new();
+        for column in
+            schema.columns.iter().filter(|column| column.is_field() && existing.contains_key("_data"))
+        {
+            let wanted = in_json(&sql::type_of(column));
+            let differs = existing
+                .get(&column.name)
+                .is_some_and(|(kind, _)| sql::FIELD_TYPES.contains(&&**kind) && in_json(kind) != wanted);
+            if !differs || existing.contains_key(&(column.name.clone() + &column.type_suffix())) {
+                continue;
+            }
+            let sample = format!(
+                "SELECT _data::text FROM {table} WHERE {} IS NOT NULL LIMIT 1",
+                sql::quoted(&column.name)
+            );
+            let Some(row) = self.client().query_typed_opt(&sample, &[]).await? else { continue };
+            let data: Value = serde_json::from_str(row.try_get(0).unwrap_or_default()).unwrap_or_default();
+            if matches!(
+                (&data[&column.name], wanted),
+                (Value::Number(_), "number") | (Value::Bool(_), "boolean") | (Value::String(_), "string")
+            ) {
+                retyped.push(column.name.clone());
+            }
+        }
+        Ok(retyped)
+    }
+
+    /// Starts a transaction. One node of a job writes at a time, so that it sees the others' deletions.
+    pub(super) async fn begin(&self, job: &str) -> Result<(), Error> {
+        self.client().batch_execute(&sql::begin(&format!("{} {job}", self.names.offsets))).await
+    }
+
+    /// Gives the pages from `first` on another stream, because a crawler that was restored from a backup uses their numbers again.
+    async fn set_pages_aside(&self, stream: i64, first: i64) -> Result<(), Error> {
+        let pages = self.names.table(None);
+        if !self.columns(&pages).await?.contains_key("_stream") {
+            return Ok(());
+        }
+        let other = fastrand::i64(1..1 << 48);
+        self.client()
+            .batch_execute(&format!(
+                "UPDATE {pages} SET _stream = {other} WHERE _stream = {stream} AND _sequence >= {first}"
+            ))
+            .await
+    }
+
     /// Creates the table and its columns as needed.
-    async fn prepare(&self, schema: &Schema) -> anyhow::Result<Load> {
+    pub(super) async fn prepare(&self, schema: &Schema) -> anyhow::Result<Load> {
         let table = self.names.table(schema.rule.as_deref());
-        let mut load = self.names.load(schema, &self.columns(&table).await?)?;
+        let existing = self.columns(&table).await?;
+        let retyped = self.retyped(schema, &table, &existing).await?;
+        let mut load = self.names.load(schema, &existing, &retyped)?;
         if !load.changes.is_empty() {
             // Another node may be about to do the same.
             self.client().batch_execute(&sql::begin(&table)).await?;
-            load = self.names.load(schema, &self.columns(&table).await?)?;
+            load = self.names.load(schema, &self.columns(&table).await?, &retyped)?;
             let changed = self.client().batch_execute(&format!("{} COMMIT", load.changes)).await;
             changed.with_context(|| format!("cannot create or change the table {table}"))?;
         }
@@ -140,17 +217,17 @@ impl Session {
     pub(super) async fn has_rows(&self, table: &str, job: &str) -> Result<bool, Error> {
         Ok(self
             .client()
-            .query_opt(&format!("SELECT 1 FROM {table} WHERE _job = $1 LIMIT 1"), &[&job])
+            .query_typed_opt(&format!("SELECT 1 FROM {table} WHERE _job = $1 LIMIT 1"), &[(&job, Type::TEXT)])
             .await?
             .is_some())
     }
 
-    /// Writes a batch and its offset in one transaction. `is_first`: no batch has used this connection.
+    /// Writes a batch and its offset in one transaction. `is_repeat`: an earlier attempt may have committed it.
     pub(super) async fn write(
         &self,
         batch: &Batch,
         stream: &Stream,
-        is_first: bool,
+        is_repeat: bool,
     ) -> anyhow::Result<Rejected> {
         let mut loads = Vec::new();
         for table in &batch.tables {
@@ -159,31 +236,29 @@ impl Session {
         let offsets = &self.names.offsets;
         let first = batch.range.start().cast_signed();
         let last = batch.range.end().cast_signed();
-        // One node of a job writes at a time, so that it sees the others' deletions.
-        self.client().batch_execute(&sql::begin(&format!("{offsets} {}", stream.job))).await?;
+        self.begin(&stream.job).await?;
         let mut rejected = Rejected::new();
-        let mut filled = BTreeSet::new();
+        let mut filled = BTreeSet::from([job_mark(stream)]);
         let select = format!("SELECT sequence, rejected, filled FROM {offsets} WHERE stream = $1");
-        if let Some(row) = self.client().query_opt(&select, &[&stream.id]).await? {
+        if let Some(row) = self.client().query_typed_opt(&select, &[(&stream.id, Type::INT8)]).await? {
             let delivered: i64 = row.try_get(0)?;
-            if delivered >= last {
+            if delivered == last && is_repeat {
                 self.client().batch_execute("ROLLBACK").await?;
                 return Ok(serde_json::from_str(row.try_get(1)?)?);
             }
-            if delivered < first - 1 {
+            if delivered >= first {
+                self.set_pages_aside(stream.id, first).await?;
+            }
+            // The items are sent again at the end of the round.
+            if (1..first - 1).contains(&delivered)
+                && batch.tables.iter().any(|table| table.schema.rule.is_none())
+            {
                 rejected.push((
                     String::new(),
-                    format!("the database has lost the records {} to {}; {REFILL}", delivered + 1, first - 1),
+                    format!("the database has lost the page records {} to {}, as by a restore; pages.jsonl has them", delivered + 1, first - 1),
                 ));
             }
             filled.extend(row.try_get::<_, Vec<String>>(2)?);
-        }
-        for rule in filled.clone().iter().filter(|_| is_first) {
-            let table = self.names.table(Some(rule));
-            if !self.columns(&table).await?.is_empty() && !self.has_rows(&table, &stream.job).await? {
-                rejected.push((String::new(), format!("the table {table} has lost its rows; {REFILL}")));
-                filled.remove(rule);
-            }
         }
         for (table, load) in batch.tables.iter().zip(&loads) {
             self.write_rows(Write::Load(load, table), newest(table), &mut rejected).await?;
@@ -198,14 +273,22 @@ impl Session {
             "INSERT INTO {offsets} VALUES ($1, $2, $3, $4) ON CONFLICT (stream) DO UPDATE SET sequence = $2, rejected = $3, filled = $4"
         );
         self.client()
-            .execute(
+            .execute_typed(
                 &store,
-                &[&stream.id, &last, &serde_json::to_string(&rejected)?, &Vec::from_iter(filled)],
+                &[
+                    (&stream.id, Type::INT8),
+                    (&last, Type::INT8),
+                    (&ascii_json(&rejected)?, Type::TEXT),
+                    (&Vec::from_iter(filled), Type::TEXT_ARRAY),
+                ],
             )
             .await?;
         for rule in emptied {
             self.client()
-                .execute(&format!("UPDATE {offsets} SET filled = array_remove(filled, $1::text)"), &[&rule])
+                .execute_typed(
+                    &format!("UPDATE {offsets} SET filled = array_remove(filled, $1::text)"),
+                    &[(&rule, Type::TEXT)],
+                )
                 .await?;
         }
         self.client().batch_execute("COMMIT").await?;
@@ -246,21 +329,28 @@ impl Session {
                 "DELETE FROM {} WHERE _job = $1 AND _fetched_at < now() - interval '{TOMBSTONE_AGE}'",
                 self.names.gone
             );
-            self.client().execute(&prune, &[&job]).await?;
+            self.client().execute_typed(&prune, &[(&job, Type::TEXT)]).await?;
         }
         Ok(emptied)
     }
 
-    /// A write with a bad row is halved until that row is alone.
-    async fn write_rows(
+    /// A write with a bad row is halved until that row is alone. Returns how many rows were changed.
+    pub(super) async fn write_rows(
         &self,
         write: Write<'_>,
         rows: Vec<usize>,
         rejected: &mut Rejected,
-    ) -> Result<(), Error> {
+    ) -> Result<u64, Error> {
+        let mut changed = 0;
         let mut parts = vec![rows];
         while let Some(mut rows) = parts.pop() {
-            let Err(error) = self.attempt(&write, &rows).await else { continue };
+            let error = match self.attempt(&write, &rows).await {
+                Ok(count) => {
+                    changed += count;
+                    continue;
+                }
+                Err(error) => error,
+            };
             let Some(reason) = blames_row(&error) else { return Err(error) };
             self.client().batch_execute("ROLLBACK TO part; RELEASE part").await?;
             if let [row] = rows[..] {
@@ -273,10 +363,10 @@ impl Session {
                 parts.extend([rows.split_off(rows.len() / 2), rows]);
             }
         }
-        Ok(())
+        Ok(changed)
     }
 
-    async fn attempt(&self, write: &Write<'_>, rows: &[usize]) -> Result<(), Error> {
+    async fn attempt(&self, write: &Write<'_>, rows: &[usize]) -> Result<u64, Error> {
         match write {
             Write::Load(load, table) => {
                 self.client().batch_execute(&format!("{} SAVEPOINT part", load.before)).await?;
@@ -285,13 +375,24 @@ impl Session {
                     sink.send(copy::encode(table, rows)).await?;
                 }
                 sink.finish().await?;
-                self.client().batch_execute(&format!("{} RELEASE part", load.after)).await
+                let replies = self.client().simple_query(&format!("{} RELEASE part", load.after)).await?;
+                Ok(if let [.., SimpleQueryMessage::CommandComplete(count), _] = replies[..] {
+                    count
+                } else {
+                    0
+                })
             }
             Write::Delete { statement, job, removals } => {
                 let lines: Vec<_> = rows.iter().map(|&row| &removals[row]).collect();
                 self.client().batch_execute("SAVEPOINT part").await?;
-                self.client().execute(*statement, &[job, &serde_json::json!(lines).to_string()]).await?;
-                self.client().batch_execute("RELEASE part").await
+                let count = self
+                    .client()
+                    .execute_typed(
+                        statement,
+                        &[(job, Type::TEXT), (&serde_json::json!(lines).to_string(), Type::TEXT)],
+                    )
+                    .await?;
+                self.client().batch_execute("RELEASE part").await.map(|()| count)
             }
         }
     }

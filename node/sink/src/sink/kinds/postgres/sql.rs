@@ -9,7 +9,8 @@ use crate::sink::table::{Column, Kind, Schema, Shape};
 const MAX_NAME_BYTES: usize = 63;
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"];
 /// The comment that tells our columns from those that a user has added.
-const FIELD_COMMENT: &str = "A field of a Dolomedes rule";
+pub(super) const FIELD_COMMENT: &str = "A field of a Dolomedes rule";
+pub(super) const FIELD_TYPES: [&str; 4] = ["text", "double precision", "boolean", "timestamp with time zone"];
 const REMEDY: &str = "change the table, or choose another database or `?prefix=`";
 
 /// The name, type and comment of each column of the table `$1`.
@@ -42,11 +43,11 @@ fn fitted(name: &str) -> String {
     )
 }
 
-fn quoted(name: &str) -> String {
+pub(super) fn quoted(name: &str) -> String {
     format!("\"{}\"", fitted(name).replace('"', "\"\""))
 }
 
-fn type_of(column: &Column) -> String {
+pub(super) fn type_of(column: &Column) -> String {
     let scalar = match column.kind {
         // Not `jsonb`, which refuses an escaped NUL.
         Kind::Text if matches!(column.name.as_str(), "_data" | "_errors") => "json",
@@ -60,7 +61,7 @@ fn type_of(column: &Column) -> String {
 }
 
 /// Whether the line `new` replaces `old`. Only a first crawl writes lines without a version.
-fn replaces(new: &str, old: &str) -> String {
+pub(super) fn replaces(new: &str, old: &str) -> String {
     format!("coalesce({new}._version >= coalesce({old}._version, 0), {new}._fetched_at >= {old}._fetched_at)")
 }
 
@@ -74,6 +75,7 @@ pub(super) struct Names {
 }
 
 /// How the rows of one schema get into their table.
+#[derive(Clone, Default)]
 pub(super) struct Load {
     pub table: String,
     /// Creates or alters the table; empty if it fits.
@@ -82,6 +84,13 @@ pub(super) struct Load {
     pub before: String,
     pub copy: String,
     pub after: String,
+    /// The name of each of the schema's columns in the table.
+    pub columns: Vec<String>,
+    /// The temporary table that `copy` fills with items, and the statement that writes all of those.
+    pub stage: String,
+    pub overwrite: String,
+    /// The quoted columns of former fields.
+    pub unused: Vec<String>,
 }
 
 impl Names {
@@ -114,7 +123,13 @@ impl Names {
         ]
     }
 
-    pub(super) fn load(&self, schema: &Schema, existing: &Existing) -> anyhow::Result<Load> {
+    /// `retyped` are the columns to which the owner has given another of our types.
+    pub(super) fn load(
+        &self,
+        schema: &Schema,
+        existing: &Existing,
+        retyped: &[String],
+    ) -> anyhow::Result<Load> {
         let table = self.table(schema.rule.as_deref());
         let key = if schema.rule.is_some() { ["_id", "_job"] } else { ["_stream", "_sequence"] };
         for name in key {
@@ -125,12 +140,16 @@ impl Names {
         }
         let mut names = Vec::new();
         let mut definitions = Vec::new();
+        let mut plain_names = Vec::new();
         let mut changes = String::new();
         for column in &schema.columns {
-            let name = column_name(column, schema, existing, &table)?;
+            let name = column_name(column, schema, existing, retyped, &table)?;
+            // The server then checks each value against the type that the owner has chosen.
+            let kind = existing.get(&name).map_or_else(|| type_of(column), |(kind, _)| kind.clone());
+            plain_names.push(name.clone());
             let is_new = !existing.contains_key(&name);
             let name = quoted(&name);
-            let definition = format!("{name} {}", type_of(column));
+            let definition = format!("{name} {kind}");
             if is_new && !existing.is_empty() {
                 changes += &format!("ALTER TABLE {table} ADD COLUMN {definition};");
             }
@@ -148,13 +167,15 @@ impl Names {
         }
         if schema.rule.is_none() {
             let copy = format!("COPY {table} ({columns}) FROM STDIN");
-            return Ok(Load { table, changes, before: String::new(), copy, after: String::new() });
+            return Ok(Load { table, changes, copy, ..Load::default() });
         }
         let mut updates: Vec<String> = names.iter().map(|name| format!("{name} = excluded.{name}")).collect();
+        let mut unused = Vec::new();
         for (name, (_, comment)) in existing {
             // The column of a removed or retyped field must not keep an old value.
             if comment.as_deref() == Some(FIELD_COMMENT) && !names.contains(&quoted(name)) {
                 updates.push(format!("{} = NULL", quoted(name)));
+                unused.push(quoted(name));
             }
         }
         let stage = format!("pg_temp.dolomedes_{:016x}", xxhash_rust::xxh3::xxh3_64(definitions.as_bytes()));
@@ -172,6 +193,13 @@ impl Names {
                 updates.join(", "),
                 replaces("excluded", "t")
             ),
+            overwrite: format!(
+                "INSERT INTO {table} ({columns}) SELECT * FROM {stage} ON CONFLICT (_id, _job) DO UPDATE SET {};",
+                updates.join(", ")
+            ),
+            columns: plain_names,
+            stage,
+            unused,
             table,
             changes,
         })
@@ -197,8 +225,14 @@ impl Names {
     }
 }
 
-/// A field whose plain name has another type gets the type as a suffix.
-fn column_name(column: &Column, schema: &Schema, existing: &Existing, table: &str) -> anyhow::Result<String> {
+/// A field whose plain name has another of our types gets the type as a suffix.
+fn column_name(
+    column: &Column,
+    schema: &Schema,
+    existing: &Existing,
+    retyped: &[String],
+    table: &str,
+) -> anyhow::Result<String> {
     let wanted = type_of(column);
     let mut name = column.name.clone();
     loop {
@@ -213,6 +247,10 @@ fn column_name(column: &Column, schema: &Schema, existing: &Existing, table: &st
         };
         let is_ours = column.is_field() && comment.as_deref() == Some(FIELD_COMMENT);
         ensure!(is_ours, "the column `{name}` of {table} has type {found}, not {wanted}; {REMEDY}");
+        let is_our_type = FIELD_TYPES.contains(&found.trim_end_matches("[]"));
+        if !is_our_type || retyped.contains(&name) {
+            return Ok(fitted(&name));
+        }
         name.push_str(&column.type_suffix());
     }
 }

@@ -1,0 +1,117 @@
+//! The last step of a reconciliation: makes the tables of the sinks equal to the current items.
+
+use std::{fs::File, path::PathBuf, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, bail};
+use dolomedes_items::{FILE, GONE_FILE};
+use dolomedes_raft::command::shortfalls::Account;
+use dolomedes_sink::sink::{
+    Outputs,
+    heal::{Healer, ItemLines, Repairs},
+};
+use tokio::time::{Instant, sleep};
+
+use super::Reconciler;
+use crate::{frontier::Frontier, model::shortfall::Kind};
+
+const POLL: Duration = Duration::from_millis(20);
+/// How long a scheduled crawl waits for its sinks.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// While a crawl goes on, a row of this age may be from a line that the comparison has not seen.
+const MARGIN_MS: u64 = 60 * 60 * 1_000;
+
+pub(crate) struct Tables {
+    pub healer: Healer,
+    pub outputs: Arc<Outputs>,
+    pub out: PathBuf,
+}
+
+impl Tables {
+    /// `is_idle`: no page has been in flight since `began_ms`.
+    pub(super) async fn heal(
+        &self,
+        own: &Reconciler,
+        round: u64,
+        began_ms: u64,
+        is_idle: bool,
+        account: &mut Account,
+    ) -> anyhow::Result<()> {
+        self.outputs.progress.flush();
+        let reporter = &own.reporter;
+        let lines = match &own.frontier {
+            Frontier::Embedded(_) => self.own_lines(own).await,
+            Frontier::Cluster(shared) => {
+                shared.items.clone().context("this node cannot read the job's items")?(reporter.job.clone())
+                    .await
+            }
+        };
+        let is_whole = lines.as_ref().is_ok_and(|lines| lines.is_whole);
+        let settled_ms = if is_idle { began_ms } else { began_ms.saturating_sub(MARGIN_MS) };
+        let healed = match lines {
+            Ok(lines) => self.healer.run(lines, began_ms, settled_ms).await,
+            Err(error) => Err(error),
+        };
+        let all = healed.unwrap_or_else(|error| {
+            // In the first round, the table gets every item anyway.
+            if round > 0 || self.outputs.has_new_table {
+                account.add(
+                    1,
+                    Kind::TableUnchecked
+                        .at("", &format!("the database could not be compared with the items: {error:#}")),
+                );
+            }
+            Vec::new()
+        });
+
+        for Repairs { table, written, deleted, remaining, cause, unknown } in all {
+            if written + deleted > 0 {
+                let mut text = format!("repaired {table}: {written} rows written, {deleted} deleted");
+                if !is_whole {
+                    text += "; records were lost with a node, so some rows may still differ";
+                }
+                reporter.watch.announce(&reporter.job, reporter.now_ms(), text);
+            }
+            if unknown > 0 && is_idle {
+                let origin = if is_whole {
+                    "another crawl or job of this name"
+                } else {
+                    "records that were lost with a node"
+                };
+                reporter.warn("sinks", format!("{table} has {unknown} rows without a current item; they stay, because they may be from {origin}"));
+            }
+            if remaining > 0 {
+                account.add(
+                    remaining,
+                    Kind::TableDiffers.at("", &format!("{table} differs from the items: {cause}")),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The files of an embedded crawl, once they and the sinks have every record.
+    async fn own_lines(&self, own: &Reconciler) -> anyhow::Result<ItemLines> {
+        let last = own.frontier.judged_upto(own.worker).await?.unwrap_or(0);
+        let started = Instant::now();
+        while self.outputs.progress.released() < last {
+            let outputs = self.outputs.clone();
+            tokio::task::spawn_blocking(move || outputs.flush()).await??;
+            if own.run.every_ms.is_some() && started.elapsed() > PATIENCE {
+                bail!("a sink is behind");
+            }
+            sleep(POLL).await;
+        }
+
+        let mut files = Vec::new();
+        for name in [FILE, GONE_FILE] {
+            let path = self.out.join(name);
+            if name == FILE || path.exists() {
+                files.push((
+                    name.to_owned(),
+                    File::open(&path).with_context(|| format!("cannot read {name}"))?,
+                ));
+            }
+        }
+        Ok(ItemLines { files, is_whole: true })
+    }
+}

@@ -1,0 +1,182 @@
+//! Compares the tables of the sinks with a job's current items, and repairs them.
+
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, btree_map::Entry},
+    fs::File,
+    time::Duration,
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use serde::Deserialize;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    CurrentItems,
+    batch::Stream,
+    current::Position,
+    spec::Spec,
+    table::{Schema, Source, Table},
+};
+
+const BLOCK_BYTES: usize = 8 << 20;
+const ATTEMPTS: u64 = 3;
+
+/// All item lines of a job, with those that say `gone`.
+pub struct ItemLines {
+    /// Each with its name.
+    pub files: Vec<(String, File)>,
+    /// Whether no record has been lost. Otherwise a row that they lack may be right.
+    pub is_whole: bool,
+}
+
+/// What a comparison has done to one table.
+#[derive(Default)]
+pub struct Repairs {
+    /// The table and its sink, for display.
+    pub table: String,
+    /// The rows that were missing or wrong.
+    pub written: u64,
+    /// Those without an item.
+    pub deleted: u64,
+    /// Those that the database refuses to change.
+    pub remaining: u64,
+    /// Its reason for one of them.
+    pub cause: String,
+    /// The rows without an item that are not known to be ours.
+    pub unknown: u64,
+}
+
+/// The sinks of a job that have tables of current items.
+#[derive(Clone)]
+pub struct Healer {
+    pub(super) sinks: Vec<(Spec, Stream)>,
+    pub(super) ca: Vec<u8>,
+}
+
+/// What the tables should hold.
+pub(super) struct Truth<'a> {
+    pub items: &'a CurrentItems,
+    pub stream: &'a Stream,
+    /// Lines up to this time have been delivered.
+    pub delivered_ms: u64,
+    /// The items account for every row of the job up to this time.
+    pub settled_ms: u64,
+}
+
+/// Some of the lines.
+#[derive(Default)]
+pub(super) struct Block {
+    pub tables: Vec<Table>,
+    /// The ids of current items that have no row here, because this node does not know their rules.
+    pub untyped: Vec<String>,
+    /// The `gone` lines, each with its rule. A later line may have brought the item back.
+    pub gone: Vec<(String, Bytes)>,
+}
+
+#[derive(Deserialize)]
+struct Head<'a> {
+    id: &'a str,
+    #[serde(borrow)]
+    rule: Cow<'a, str>,
+    rules_version: &'a str,
+    change: Option<&'a str>,
+}
+
+impl Truth<'_> {
+    /// The next lines whose ids are wanted; `None` at the end.
+    pub(super) fn next_block(
+        &self,
+        position: &mut Position,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> anyhow::Result<Option<Block>> {
+        let lines = self.items.next_lines(position, BLOCK_BYTES)?;
+        let gone = memchr::memmem::Finder::new(br#""change":"gone""#);
+        let mut block = Block::default();
+        let mut tables = BTreeMap::new();
+        for (line, is_current) in
+            lines.iter().filter(|(line, is_current)| *is_current || gone.find(line).is_some())
+        {
+            let Head { id, rule, rules_version, change } = serde_json::from_slice(line)?;
+            if !is_wanted(id) {
+                continue;
+            }
+            if !is_current {
+                block.gone.extend((change == Some("gone")).then(|| (rule.into_owned(), line.clone())));
+                continue;
+            }
+            let table = match tables.entry((rule.clone(), rules_version)) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let fields = self.stream.catalog.load(rules_version)?.remove(&*rule);
+                    new.insert(fields.map(|fields| {
+                        Table::new(Schema::items(&rule, rules_version, &fields).current(), &self.stream.job)
+                    }))
+                }
+            };
+            match table {
+                Some(table) => table.push(Source { key: [0; 3], line: line.clone() })?,
+                None => block.untyped.push(id.to_owned()),
+            }
+        }
+        block.tables = tables.into_values().flatten().collect();
+        Ok((!lines.is_empty()).then_some(block))
+    }
+}
+
+impl Healer {
+    /// Runs on a thread of its own until it is done or dropped. The sinks have the lines up to the time `delivered_ms`, and no row
+    /// up to `settled_ms` can be from a line that is still on its way.
+    pub async fn run(
+        &self,
+        lines: ItemLines,
+        delivered_ms: u64,
+        settled_ms: u64,
+    ) -> anyhow::Result<Vec<Repairs>> {
+        let healer = self.clone();
+        let cancel = CancellationToken::new();
+        let _cancels = cancel.clone().drop_guard();
+        let (sender, result) = tokio::sync::oneshot::channel();
+        let work = move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime
+                .block_on(cancel.run_until_cancelled(healer.heal(lines, delivered_ms, settled_ms)))
+                .context("it was stopped")?
+        };
+        std::thread::Builder::new().name("sink".into()).spawn(move || drop(sender.send(work())))?;
+        result.await?
+    }
+
+    async fn heal(
+        &self,
+        lines: ItemLines,
+        delivered_ms: u64,
+        settled_ms: u64,
+    ) -> anyhow::Result<Vec<Repairs>> {
+        let items = &CurrentItems::read(lines.files, &mut |_| {})?;
+        let mut all = Vec::new();
+        for (spec, stream) in &self.sinks {
+            let truth = Truth {
+                items,
+                stream,
+                delivered_ms,
+                settled_ms: if lines.is_whole { settled_ms } else { 0 },
+            };
+            let mut healed = spec.target.heal(&truth, &self.ca).await;
+            for attempt in 1..ATTEMPTS {
+                if healed.is_err() {
+                    tokio::time::sleep(Duration::from_secs(attempt)).await;
+                    healed = spec.target.heal(&truth, &self.ca).await;
+                }
+            }
+            for repairs in healed.with_context(|| format!("sink {}", spec.name))? {
+                all.push(Repairs {
+                    table: format!("the table {} of {}", repairs.table, spec.name),
+                    ..repairs
+                });
+            }
+        }
+        Ok(all)
+    }
+}
