@@ -391,6 +391,9 @@ impl Run {
                     self.driver.scheduler.handle_feedback(host, feedback);
                 }
                 self.weigh(host, &work, &mut visited, now);
+                if let Some(tally) = visited.tally {
+                    tally.count(&self.driver.stages.reporter);
+                }
                 let scheduler = &mut self.driver.scheduler;
                 if visited.yields_host {
                     scheduler.yield_host(host);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dolomedes_document::url::action;
+use dolomedes_document::{trap::SuspectedTrap, url::action};
 use dolomedes_sink::record::{SkipCounts, SkipReason, SkippedLink};
 
 use super::{actions, rules::Source};
@@ -21,6 +21,8 @@ pub(crate) struct Skips {
     pub is_cut: bool,
     /// The skipped actions by pattern.
     pub actions: BTreeMap<String, u64>,
+    /// One entry for each link that was skipped as part of a trap.
+    pub traps: Vec<SuspectedTrap>,
 }
 
 impl Skips {

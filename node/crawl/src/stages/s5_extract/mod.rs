@@ -50,13 +50,8 @@ pub(crate) fn read_links(
         let _span = observe::parse_span();
         parse_response(source, response, results, draft)
     };
-    let Parsed { links, traps, is_page } =
+    let Parsed { links, is_page } =
         if response.body.len() <= INLINE_BODY { parse() } else { tokio::task::block_in_place(parse) };
-    for reason in traps {
-        if reporter.stats().skip(&reason.pattern) {
-            reporter.warn("traps", format!("{reason}; skipping its links (--traps off follows them)"));
-        }
-    }
     let counts = &draft.page.links;
     let wants_links = source.rules.max_depth != Some(0)
         && (results.only.is_none()

@@ -14,7 +14,7 @@ use dolomedes_document::{
         links::MAX_LINKS,
     },
     sitemap::{after_notices, is_sitemap},
-    trap::{self, SuspectedTrap},
+    trap,
     url::{canonical::doubtful_session_id, host_key, route},
 };
 use dolomedes_netproto::fetch::Fetched;
@@ -54,8 +54,6 @@ pub(crate) fn message_bytes(message: &NewMessage) -> usize {
 /// The links and other results of parsing a response.
 pub(crate) struct Parsed {
     pub links: Links,
-    /// One entry for each link that was skipped as part of a trap.
-    pub traps: Vec<SuspectedTrap>,
     /// False for a sitemap that robots.txt or an index named.
     pub is_page: bool,
 }
@@ -113,7 +111,6 @@ pub(crate) fn parse_response(
         evidence: &mut draft.evidence,
         outlinks: Vec::new(),
         known: Vec::new(),
-        traps: Vec::new(),
         skips: &mut draft.skips,
         has_links: false,
         outlink_room: OUTLINK_BYTES,
@@ -199,7 +196,7 @@ pub(crate) fn parse_response(
         depend_on_depth: basket.has_links,
         go_first: basket.go_first,
     };
-    Parsed { links, traps: basket.traps, is_page }
+    Parsed { links, is_page }
 }
 
 /// See [`trap::is_secondary`].
@@ -224,7 +221,6 @@ struct LinkCollector<'a> {
     link_ids: &'a mut LinkIds,
     outlinks: Vec<NewMessage>,
     known: Vec<u128>,
-    traps: Vec<SuspectedTrap>,
     skips: &'a mut Skips,
     diagnostics: &'a mut Diagnostics,
     evidence: &'a mut Evidence,
@@ -483,7 +479,7 @@ impl LinkCollector<'_> {
                     self.diagnostics.note(reason.to_string());
                     let detail = format!("{}: {}", reason.kind, reason.pattern);
                     self.skips.add(self.source, link.as_str(), SkipReason::Trap, Some(&detail));
-                    self.traps.push(reason);
+                    self.skips.traps.push(reason);
                 }
             }
         }

@@ -14,6 +14,7 @@ mod outbox;
 mod pipeline;
 pub(crate) mod record;
 pub mod recovery;
+mod tally;
 #[cfg(test)]
 mod tests;
 

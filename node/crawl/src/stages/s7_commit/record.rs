@@ -12,7 +12,7 @@ use dolomedes_sink::{
     totals::Class,
 };
 
-use super::Recorded;
+use super::{Recorded, tally::Tally};
 use crate::{
     frontier::Frontier,
     model::{
@@ -25,7 +25,7 @@ use crate::{
     politeness::FetchResult,
     schedule::scheduler::Feedback,
     stages::{Again, Draft, End, Links, s1_plan::Plan, s6_compare::Compared},
-    status::{reporter::Reporter, stats::Stats},
+    status::reporter::Reporter,
 };
 
 /// The result of a visit, for the scheduler and the finisher.
@@ -33,6 +33,7 @@ pub(crate) struct Visited {
     pub outcome: Outcome,
     pub outlinks: Vec<NewMessage>,
     pub record: Option<Recorded>,
+    pub tally: Option<Box<Tally>>,
     pub extras: Option<Box<Extras>>,
     /// The result for the host throttle, or `None` if no request was due.
     pub host: Option<FetchResult>,
@@ -50,6 +51,7 @@ impl Visited {
             outcome,
             outlinks,
             record: None,
+            tally: None,
             extras: None,
             host: None,
             feedback: None,
@@ -119,9 +121,14 @@ impl Recorder {
         }
         extras.visit = Some(visit);
         extras.capture = capture;
-        extras.skipped = self.take_skips(draft);
+        let skips = std::mem::take(&mut draft.skips);
+        if skips.is_cut {
+            draft.diagnostics.note("its skipped links exceed 16 MiB; the rest are only counted");
+        }
+        extras.skipped = skips.lines.into();
+        draft.optional.skips.clone_from(&skips.counts);
         draft.page.notes = draft.diagnostics.notes();
-        self.count(plan, end, draft);
+        self.report(plan, end, draft);
         // The end of a redirect is no failure.
         let class =
             if end == End::Retired { Class::Redirect } else { end.outcome().class(end.error().is_some()) };
@@ -139,6 +146,12 @@ impl Recorder {
                 exchange,
                 _room: None,
             }),
+            tally: Some(Box::new(Tally {
+                end,
+                skips: skips.counts,
+                actions: skips.actions,
+                traps: skips.traps,
+            })),
             extras: self.has_rounds.then_some(extras),
             yields_host: links.go_first,
             ..Visited::new(outcome, links.messages)
@@ -164,42 +177,14 @@ impl Recorder {
         }
     }
 
-    /// Counts the skipped links, and returns their lines.
-    fn take_skips(&self, draft: &mut Draft) -> Bytes {
-        let skips = std::mem::take(&mut draft.skips);
-        for (pattern, count) in skips.actions {
-            self.reporter.stats().count_actions(pattern, count);
-        }
-        if skips.is_cut {
-            draft.diagnostics.note("its skipped links exceed 16 MiB; the rest are only counted");
-        }
-        self.reporter.stats().count_skips(&skips.counts);
-        draft.optional.skips = skips.counts;
-        skips.lines.into()
-    }
-
-    fn count(&self, plan: &Plan<'_>, end: End, draft: &Draft) {
-        let stats = self.reporter.stats();
+    fn report(&self, plan: &Plan<'_>, end: End, draft: &Draft) {
         observe::recorded(&draft.page);
         self.reporter.watch.activity().record(&draft.page, &draft.items);
-        match end {
-            End::Retired | End::Answered(_, None) => {}
-            End::Answered(UrlOutcome::Sitemap, Some(_)) => stats.error("sitemap_unavailable"),
-            End::Answered(_, Some(code)) | End::GivenUp(_, code) | End::Refused(code) => {
-                stats.error(&code.text())
-            }
-        }
-        match end {
-            End::Answered(UrlOutcome::Fetched, error) => {
-                Stats::add(&stats.pages, 1);
-                Stats::add(&stats.ok, u64::from(error.is_none()));
-            }
-            End::Answered(UrlOutcome::Failed, Some(code)) => self.reporter.warn_of_seed(
+        if let End::Answered(UrlOutcome::Failed, Some(code)) = end {
+            self.reporter.warn_of_seed(
                 plan.work,
                 format_args!("has a broken redirect ({}); inspect it with `dolomedes fetch`", code.text()),
-            ),
-            End::GivenUp(..) => Stats::add(&stats.failed, 1),
-            _ => {}
+            );
         }
     }
 }
