@@ -1,6 +1,7 @@
 //! `dolomedes crawl`: runs an embedded crawl, shows its progress and prints its summary.
 
 pub(super) mod identity;
+mod keep;
 mod parent;
 pub(super) mod running;
 mod save;
@@ -13,6 +14,7 @@ use dolomedes_crawl::{
     crawl::{End, FullSummary},
 };
 use dolomedes_options::CrawlOptions;
+use dolomedes_sink::sink::retention::Keep;
 use dolomedes_web::HttpArgs;
 
 use self::save::Save;
@@ -31,6 +33,9 @@ pub(super) struct CrawlArgs {
     /// Like --refresh, but read the pages from this crawl's WARC files and download nothing, as after an edit of the rules
     #[arg(long, conflicts_with_all = ["fresh", "every", "retry_failed"], help_heading = "Recrawl")]
     reextract: bool,
+    /// At the end, remove history beyond this number of rounds, such as 30, or this age, such as 90d. The current pages and items stay
+    #[arg(long, value_name = "ROUNDS|AGE", conflicts_with = "parent", help_heading = "Recrawl")]
+    keep: Option<Keep>,
     /// Exit with 3 if the result is incomplete
     #[arg(long, help_heading = "Output")]
     strict: bool,
@@ -43,9 +48,15 @@ pub(super) struct CrawlArgs {
     parent: bool,
 }
 
+/// A remedy may add a switch that the command already has.
+pub(super) fn allow_repeated_switch(arg: clap::Arg) -> clap::Arg {
+    let id = arg.get_id().clone();
+    if matches!(arg.get_action(), clap::ArgAction::SetTrue) { arg.overrides_with(id) } else { arg }
+}
+
 /// Runs the command.
 pub(super) fn run(
-    CrawlArgs { mut options, name, save, reextract, strict, http, handlers, parent }: CrawlArgs,
+    CrawlArgs { mut options, name, save, reextract, keep, strict, http, handlers, parent }: CrawlArgs,
 ) -> anyhow::Result<Exit> {
     if parent {
         parent::exit_with_parent();
@@ -61,6 +72,11 @@ pub(super) fn run(
         read_from_archive(&mut config).map_err(Usage)?;
     }
     let save = save.map(|path| Save::new(path, &config)).transpose()?;
+    if keep.is_some() && config.run.every_ms.is_some() {
+        let cause = "--keep works at the end of a run, and --every has none; run the crawl with --refresh from a timer";
+        return Err(Usage(anyhow::anyhow!(cause)).into());
+    }
+    let retention = keep.map(|keep| (keep, config.clone()));
     identity::confirm_joining(&config)?;
 
     let json = config.output.json;
@@ -80,7 +96,11 @@ pub(super) fn run(
             omissions: watch.omissions(),
         };
         print(&summary, json, stdout_is_sink)?;
-        saved.map(|()| ended.exit(strict))
+        saved?;
+        if let Some((keep, config)) = retention {
+            keep::apply(keep, &config, &ended)?;
+        }
+        Ok(ended.exit(strict))
     })
 }
 

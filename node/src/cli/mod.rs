@@ -80,7 +80,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Crawl from one or more URLs; the same command resumes after a stop or a crash
-    #[command(mut_args(help::for_crawl))]
+    #[command(mut_args(help::for_crawl), mut_args(crawl::allow_repeated_switch))]
     Crawl(Box<crawl::CrawlArgs>),
     /// Print pages as Markdown, text, HTML, links or JSON, or their items or a table
     #[command(mut_args(|arg| presets::scrape::FLAGS.show(arg)))]

@@ -17,8 +17,8 @@ from typing import Any, Literal, TypedDict
 Duration = str | timedelta | Literal[0]
 Path = str | PathLike[str]
 "#;
-/// The package sets these itself, or takes them in another form.
-const OWN: [&str; 7] = ["name", "help", "json", "parent", "strict", "log_format", "urls"];
+/// The package sets these itself, takes them in another form, or cannot use them.
+const OWN: [&str; 8] = ["name", "keep", "help", "json", "parent", "strict", "log_format", "urls"];
 
 fn annotation(arg: &Arg) -> String {
     if !arg.get_action().takes_values() {

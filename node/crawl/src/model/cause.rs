@@ -8,7 +8,7 @@ use url::Url;
 use super::error_code::{ErrorCode, NotRequested};
 
 pub(super) const ROBOTS_REMEDY: &str =
-    "try again later, or pass --ignore-robots --fresh if the site is yours";
+    "try again later, or pass --ignore-robots --fresh --no-sitemaps if the site is yours";
 
 /// The cause of a failure. Its text form includes the remedy.
 #[derive(Clone, Debug)]

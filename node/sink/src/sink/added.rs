@@ -21,6 +21,7 @@ use super::{
 /// Bytes after the committed offset are the crawl's own if the spool has records after it: they are delivered again.
 pub fn save_added_rows(dir: &Path, out: &Path) -> Result<Vec<String>> {
     let offsets = CommittedOffsets::open(dir)?;
+    super::retention::recover(&offsets, out)?;
     let mut files = appended_files(&offsets, out)?;
     files.retain(|(file, _)| out.join(&file.name).metadata().is_ok_and(|found| found.len() > file.bytes));
     let mut warnings = Vec::new();

@@ -193,6 +193,19 @@ impl CommittedOffsets {
         offset_file::store(&self.path(name), &committed.encode())
     }
 
+    /// Stores the offset that the sink `name` will have once its file is replaced.
+    pub(super) fn store_pending(&self, name: &str, committed: &Committed) -> Result<()> {
+        offset_file::store(&self.pending_path(name), &committed.encode())
+    }
+
+    pub(super) fn load_pending(&self, name: &str) -> Result<Option<Committed>> {
+        read(&self.pending_path(name))
+    }
+
+    pub(super) fn remove_pending(&self, name: &str) -> Result<()> {
+        remove(&self.pending_path(name))
+    }
+
     /// Deactivates the offsets of the sinks that this run does not use.
     #[expect(clippy::disallowed_methods, reason = "an offset in the data directory")]
     pub(super) fn deactivate_others(&self, in_use: &[&str]) -> Result<()> {
@@ -222,6 +235,10 @@ impl CommittedOffsets {
 
     fn path(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.mark"))
+    }
+
+    fn pending_path(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{name}.mark.pending"))
     }
 
     fn off_path(&self, name: &str) -> PathBuf {

@@ -61,6 +61,11 @@ pub(super) trait Target: Debug + Send + Sync + RefUnwindSafe {
         Ok(Vec::new())
     }
 
+    /// Removes a stream's outdated page records before a time, and returns how many. `None` if this sink cannot.
+    async fn prune(&self, _stream: i64, _cutoff_ms: u64, _ca: &[u8]) -> anyhow::Result<Option<u64>> {
+        Ok((self.location() == Location::Stdout).then_some(0))
+    }
+
     /// The same database with other table names, for `bench sink`. `None` if this is not a database.
     fn with_table_prefix(&self, _prefix: &str) -> Option<Arc<dyn Target>> {
         None

@@ -23,7 +23,7 @@ const FILE: &str = ".dolomedes-files";
 /// Recognizes a file's content, also after a move or a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    bytes: u64,
+    pub(super) bytes: u64,
     pub(super) tail_crc: u32,
 }
 

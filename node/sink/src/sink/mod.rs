@@ -35,6 +35,7 @@ mod owner;
 mod pipeline;
 mod progress;
 mod remote;
+pub mod retention;
 mod skip_log;
 mod spec;
 mod table;

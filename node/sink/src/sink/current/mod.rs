@@ -56,20 +56,28 @@ pub struct CurrentItems {
 impl CurrentItems {
     /// Reads files of item lines, each with its name. `progress` gets the number of lines so far.
     pub fn read(files: Vec<(String, File)>, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Self> {
+        let mut whole = Vec::new();
+        for (name, file) in files {
+            let length = file.metadata()?.len();
+            whole.push((name, file, length));
+        }
+        Self::read_prefixes(whole, progress)
+    }
+
+    /// Reads each file up to a length.
+    pub(super) fn read_prefixes(
+        files: Vec<(String, File, u64)>,
+        progress: &mut dyn FnMut(u64),
+    ) -> anyhow::Result<Self> {
         Self::read_within(files, MAX_IDS, progress)
     }
 
     fn read_within(
-        files: Vec<(String, File)>,
+        files: Vec<(String, File, u64)>,
         max_ids: usize,
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<Self> {
-        let mut this =
-            Self { files: Vec::new(), selected: Vec::new(), is_bare: false, rule: None, began_ms: 0 };
-        for (name, file) in files {
-            let length = file.metadata()?.len();
-            this.files.push((name, file, length));
-        }
+        let mut this = Self { files, selected: Vec::new(), is_bare: false, rule: None, began_ms: 0 };
         let mut index = BufWriter::new(tempfile::tempfile().context(TEMPORARY)?);
         let mut began_ms = u64::MAX;
         let lines = this.scan(|number, line, (name, at)| {
@@ -178,7 +186,7 @@ impl CurrentItems {
         Ok(lines)
     }
 
-    fn for_each(&self, mut visit: impl FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    pub(super) fn for_each(&self, mut visit: impl FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.scan(|number, line, _| if self.is_selected(number) { visit(line) } else { Ok(()) }).map(drop)
     }
 
@@ -278,7 +286,9 @@ mod tests {
             }
             file.write_all(b"{\"id\":").unwrap();
             let mut written = Vec::new();
-            let items = CurrentItems::read_within(vec![(String::new(), file)], max_ids, &mut |_| {}).unwrap();
+            let items =
+                CurrentItems::read_within(vec![(String::new(), file, u64::MAX)], max_ids, &mut |_| {})
+                    .unwrap();
             items.write(&mut written, None, &mut Default::default(), "", None).unwrap();
             let expected: String = (0..200).filter(|id| id % 4 != 3).map(|id| line(id, 3)).collect();
             assert_eq!(String::from_utf8(written).unwrap(), expected);

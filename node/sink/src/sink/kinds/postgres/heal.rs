@@ -40,12 +40,14 @@ fn range_of(id: &str) -> &str {
     id.get(..RANGE_CHARS).unwrap_or(id)
 }
 
-fn time(unix_ms: u64) -> String {
+pub(super) fn time(unix_ms: u64) -> String {
     format!("to_timestamp({}.0 / 1000)", unix_ms.min(1 << 47))
 }
 
 /// A server that stops answering must not hold up the job for ever.
-async fn in_time<T, E: Into<anyhow::Error>>(work: impl Future<Output = Result<T, E>>) -> anyhow::Result<T> {
+pub(super) async fn in_time<T, E: Into<anyhow::Error>>(
+    work: impl Future<Output = Result<T, E>>,
+) -> anyhow::Result<T> {
     tokio::time::timeout(BATCH_TIMEOUT, work).await.context("the server does not answer")?.map_err(Into::into)
 }
 

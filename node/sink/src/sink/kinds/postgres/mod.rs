@@ -5,6 +5,7 @@ mod connect;
 mod copy;
 mod digest;
 mod heal;
+mod retention;
 mod server;
 mod session;
 mod sql;
@@ -107,6 +108,11 @@ impl Target for Server {
 
     async fn heal(&self, truth: &Truth<'_>, ca: &[u8]) -> anyhow::Result<Vec<Repairs>> {
         heal::run(&Session::open(self, ca).await?, truth).await
+    }
+
+    async fn prune(&self, stream: i64, cutoff_ms: u64, ca: &[u8]) -> anyhow::Result<Option<u64>> {
+        let session = Session::open(self, ca).await?;
+        heal::in_time(retention::prune(&session, stream, cutoff_ms)).await.map(Some)
     }
 
     fn with_table_prefix(&self, prefix: &str) -> Option<Arc<dyn Target>> {

@@ -1,0 +1,30 @@
+//! Deletes the rows of the pages table that retention removes from pages.jsonl.
+
+use super::{heal::time, session::Session};
+
+/// Returns how many there were. The rows of other streams stay.
+pub(super) async fn prune(
+    session: &Session,
+    stream: i64,
+    cutoff_ms: u64,
+) -> Result<u64, tokio_postgres::Error> {
+    let table = session.names.table(None);
+    if session.columns(&table).await?.is_empty() {
+        return Ok(0);
+    }
+    let latest =
+        |condition: &str| format!("coalesce(max(_sequence) FILTER (WHERE {condition}) OVER request, 0)");
+    let is_served = "error IS NULL AND coalesce(status, 0) NOT IN (304, 404, 410)";
+    let statement = format!(
+        "DELETE FROM {table} WHERE _stream = {stream} AND _sequence IN (SELECT _sequence FROM ( \
+         SELECT _sequence, _sequence <= {gone} OR status IN (404, 410) OR _sequence NOT IN ({any}, {served}, {changed}) AS is_outdated \
+         FROM {table} WHERE _stream = {stream} AND fetched_at < {cutoff} WINDOW request AS (PARTITION BY trace_id, url) \
+         ) earlier WHERE is_outdated)",
+        gone = latest("change = 'gone'"),
+        any = latest("true"),
+        served = latest(is_served),
+        changed = latest(&format!("{is_served} AND change IS DISTINCT FROM 'unchanged'")),
+        cutoff = time(cutoff_ms),
+    );
+    session.client().execute_typed(&statement, &[]).await
+}

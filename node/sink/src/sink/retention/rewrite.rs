@@ -1,0 +1,162 @@
+//! Replaces an appended file with a shorter one, together with its committed offset.
+//!
+//! The new offset is stored as pending before the file is renamed. After a crash, the offset that matches the file counts.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufRead, BufReader, BufWriter, Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+use serde::Deserialize;
+
+use crate::sink::{
+    CommittedOffsets, LinesFile, OutDir, Result, Stamp,
+    committed::{Committed, CommittedFile},
+    jsonl,
+    output::{Output, remove, sync_dir},
+};
+
+/// The file of a default sink, exactly as it was committed.
+pub(super) struct Log {
+    sink: &'static str,
+    out: PathBuf,
+    file: CommittedFile,
+    committed: Committed,
+}
+
+/// A durable replacement, which is removed unless it is committed.
+pub(super) struct Staged<'l> {
+    log: &'l Log,
+    path: PathBuf,
+}
+
+fn staged_path(out: &Path, sink: &str) -> PathBuf {
+    out.join(format!(".dolomedes-pruned-{sink}"))
+}
+
+fn matches(out: &Path, committed: &Committed) -> bool {
+    committed.files.iter().all(|file| Output::matches(out, file, committed))
+}
+
+impl Log {
+    pub(super) fn open(
+        out: &OutDir,
+        offsets: &CommittedOffsets,
+        sink: &'static str,
+    ) -> anyhow::Result<Option<Self>> {
+        let committed = offsets.load_active(sink)?.unwrap_or_default();
+        let Some(file) = committed.files.first().cloned() else { return Ok(None) };
+        let path = out.path().join(&file.name);
+        let is_whole =
+            path.symlink_metadata().is_ok_and(|found| found.is_file() && found.len() == file.bytes);
+        ensure!(
+            is_whole && matches(out.path(), &committed),
+            "`{}` is a link or has been modified, so all lines stay; put the file itself back",
+            path.display()
+        );
+        Ok(Some(Self { sink, out: out.path().to_owned(), file, committed }))
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.file.name.clone()
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.file.bytes
+    }
+
+    pub(super) fn file(&self) -> anyhow::Result<File> {
+        File::open(self.out.join(&self.file.name)).with_context(|| format!("cannot read {}", self.file.name))
+    }
+
+    /// Its first `bytes`.
+    pub(super) fn read(&self, bytes: u64) -> anyhow::Result<impl BufRead> {
+        Ok(BufReader::with_capacity(1 << 16, self.file()?.take(bytes)))
+    }
+
+    pub(super) fn parse<'a, T: Deserialize<'a>>(&self, number: u64, line: &'a [u8]) -> anyhow::Result<T> {
+        serde_json::from_slice(line)
+            .with_context(|| format!("line {number} of {} is damaged; restore the file", self.file.name))
+    }
+
+    /// Makes a copy that has the output of `write` in place of the first `old_bytes`.
+    #[expect(clippy::disallowed_methods, reason = "a temporary file with our own name")]
+    pub(super) fn stage(
+        &self,
+        old_bytes: u64,
+        write: impl FnOnce(&mut BufWriter<File>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Staged<'_>> {
+        let staged = Staged { log: self, path: staged_path(&self.out, self.sink) };
+        let copy = || -> anyhow::Result<()> {
+            let mut source = self.file()?;
+            let mut copy = BufWriter::new(File::create(&staged.path)?);
+            copy.get_ref().set_permissions(source.metadata()?.permissions())?;
+            write(&mut copy)?;
+            source.seek(SeekFrom::Start(old_bytes))?;
+            io::copy(&mut source, &mut copy)?;
+            Ok(copy.into_inner()?.sync_all()?)
+        };
+        copy().with_context(|| format!("cannot write a shorter copy of {}", self.file.name))?;
+        Ok(staged)
+    }
+}
+
+impl Staged<'_> {
+    pub(super) fn file(&self) -> io::Result<File> {
+        File::open(&self.path)
+    }
+
+    /// Returns the bytes saved.
+    #[expect(clippy::disallowed_methods, reason = "a file that matches its committed offset")]
+    pub(super) fn commit(self, offsets: &CommittedOffsets) -> anyhow::Result<u64> {
+        let Log { sink, out, file, committed } = self.log;
+        let Stamp { bytes, tail_crc } = Stamp::read(&self.path)?;
+        if bytes >= file.bytes {
+            return Ok(0);
+        }
+        let next = Committed {
+            files: vec![CommittedFile { name: file.name.clone(), bytes, tail_crc }],
+            ..committed.clone()
+        };
+        offsets.store_pending(sink, &next)?;
+        fs::rename(&self.path, out.join(&file.name))
+            .with_context(|| format!("cannot replace {}", file.name))?;
+        settle(offsets, out, sink)?;
+        Ok(file.bytes - bytes)
+    }
+}
+
+impl Drop for Staged<'_> {
+    fn drop(&mut self) {
+        // The next run tries again.
+        let _ = remove(&self.path);
+    }
+}
+
+/// Commits or drops a pending offset. It stays if `out` has neither version of the file.
+fn settle(offsets: &CommittedOffsets, out: &Path, sink: &str) -> Result<()> {
+    let Some(pending) = offsets.load_pending(sink)? else { return Ok(()) };
+    if !matches(out, &offsets.load_active(sink)?.unwrap_or_default()) {
+        if !matches(out, &pending) {
+            return Ok(());
+        }
+        sync_dir(out)?;
+        offsets.store(sink, &pending)?;
+    }
+    offsets.remove_pending(sink)
+}
+
+/// Completes or undoes the replacements that a crash has interrupted.
+pub(in crate::sink) fn recover(offsets: &CommittedOffsets, out: &Path) -> Result<()> {
+    for sink in [LinesFile::Items.name(), LinesFile::Gone.name(), jsonl::NAME] {
+        let staged = staged_path(out, sink);
+        if staged.exists() || offsets.load_pending(sink)?.is_some() {
+            let out = OutDir::lock(out)?;
+            settle(offsets, out.path(), sink)?;
+            remove(&staged)?;
+        }
+    }
+    Ok(())
+}
