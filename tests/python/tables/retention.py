@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from kit import NOT_FOUND, Response, Site, contains, dolomedes, html, links
+from kit import NOT_FOUND, Response, Site, contains, dolomedes, html, links, redirect
+from render.harness import Crawl
 from tables.harness import HITS, Postgres, Spider, hits
 
 
@@ -60,6 +61,16 @@ def test_the_kept_rounds_stay_whole():
     assert spider.items() == before
     spider.run("--keep", "1ms")
     assert spider.items() == before[-6:]
+
+
+def test_changes_and_the_report_keep_what_they_compare_with():
+    site = Site({"/": html(links("/a", "/dead")), "/a": html("old text")})
+    crawl = Crawl(site.url(), "--refresh", "--content", "text", "--keep", "1").run()
+    for answer in redirect("/"), redirect("/"), html("new text"):
+        site.routes = {"/": html(links("/a")), "/a": answer}
+        crawl.run()
+    contains(dolomedes("changes", crawl.out).finish(None).stdout, "-old text", "+new text")
+    contains(dolomedes("report", crawl.out, "--json").finish().stdout.replace(" ", ""), f'"former_referrer":"{site.url()}"')
 
 
 def test_a_failed_round_removes_nothing():

@@ -308,7 +308,9 @@ impl Census {
                 self.listing_age_ms = self.listing_age_ms.max(Some(status.now.saturating_sub(history.at)));
             }
             if page.state == State::Read {
-                self.outdated += u64::from(latest.rules_version != rules.id);
+                // Fixing a callback changes the version, and `--retry-failed` must then complete the crawl.
+                self.outdated +=
+                    u64::from(latest.rules_version != rules.id && rules.rules.calls().next().is_none());
                 self.listings.add(id, &stock, (shard, status.round), self.follows_only);
             }
             self.add_failures(id, stock);

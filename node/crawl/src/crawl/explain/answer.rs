@@ -96,9 +96,12 @@ pub(super) fn compose(
         (_, Some(place), _) if is_queued => queued(&facts, place, runner),
         (_, Some(Place::Dead { reason }), _) => failed(reason, format!("it failed with `{reason}`"), runner),
         _ if facts.is_known && facts.disallowed_by.is_some() => disallowed(&facts, State::Skipped),
-        _ if facts.is_known => {
-            Verdict::new(State::Fetched, "", "it was visited, but its record is not in the output yet", "")
-        }
+        _ if facts.is_known => Verdict::new(
+            State::Fetched,
+            "",
+            "it was visited, but its record is not in the output yet, or has been removed, as by --keep",
+            "",
+        ),
         (.., Some(skip)) => {
             referrers = vec![skip.referrer.to_string()];
             notes.extend(

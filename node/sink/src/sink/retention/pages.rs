@@ -31,21 +31,26 @@ struct Latest {
     any: u64,
     /// A 304 refers to it.
     served: u64,
-    /// It has the content, which an `unchanged` record may lack.
+    /// It has the content, which an `unchanged` record or a temporary redirect may lack.
     changed: u64,
+    /// While the request still fails, the report compares this with the changes of its referrer.
+    first_failure: u64,
 }
 
 impl Latest {
     fn add(&mut self, number: u64, record: &Record<'_>) {
+        if record.error.is_some() && self.first_failure == 0 {
+            self.first_failure = number;
+        }
         if record.change == Some("gone") {
-            *self = Self::default();
+            *self = Self { first_failure: self.first_failure, ..Self::default() };
         } else if matches!(record.status, Some(404 | 410)) {
             self.any = 0;
         } else {
             self.any = number;
             if record.error.is_none() && record.status != Some(304) {
                 self.served = number;
-                if record.change != Some("unchanged") {
+                if record.change != Some("unchanged") && !matches!(record.status, Some(302 | 303 | 307)) {
                     self.changed = number;
                 }
             }
@@ -84,14 +89,23 @@ pub(super) fn cutoff(
 
 pub(super) fn stage<'l>(log: &'l Log, old_bytes: u64, progress: Progress<'_>) -> anyhow::Result<Staged<'l>> {
     let mut requests = HashMap::<u128, Latest>::new();
-    for (number, line) in (1..).zip(log.read(old_bytes)?.split(b'\n')) {
+    let mut kept = Vec::new();
+    let mut offset = 0;
+    for (number, line) in (1..).zip(log.read(log.len())?.split(b'\n')) {
         let line = line?;
         let record: Record<'_> = log.parse(number, &line)?;
         let key = xxh3_128([record.trace_id, &record.url].concat().as_bytes());
-        requests.entry(key).or_default().add(number, &record);
+        if offset < old_bytes {
+            requests.entry(key).or_default().add(number, &record);
+        } else if record.error.is_some()
+            && let Some(latest) = requests.get_mut(&key).filter(|it| it.first_failure > 0)
+        {
+            kept.push(std::mem::take(&mut latest.first_failure));
+        }
+        offset += line.len() as u64 + 1;
         progress(number);
     }
-    let mut kept = Vec::from_iter(requests.into_values().flat_map(|it| [it.any, it.served, it.changed]));
+    kept.extend(requests.into_values().flat_map(|it| [it.any, it.served, it.changed]));
     kept.sort_unstable();
 
     log.stage(old_bytes, |out| {

@@ -12,19 +12,24 @@ pub(super) async fn prune(
     if session.columns(&table).await?.is_empty() {
         return Ok(0);
     }
-    let latest =
-        |condition: &str| format!("coalesce(max(_sequence) FILTER (WHERE {condition}) OVER request, 0)");
+    let is_old = format!("fetched_at < {}", time(cutoff_ms));
+    let latest = |condition: &str| {
+        format!("coalesce(max(_sequence) FILTER (WHERE {is_old} AND {condition}) OVER request, 0)")
+    };
     let is_served = "error IS NULL AND coalesce(status, 0) NOT IN (304, 404, 410)";
     let statement = format!(
-        "DELETE FROM {table} WHERE _stream = {stream} AND _sequence IN (SELECT _sequence FROM ( \
-         SELECT _sequence, _sequence <= {gone} OR status IN (404, 410) OR _sequence NOT IN ({any}, {served}, {changed}) AS is_outdated \
-         FROM {table} WHERE _stream = {stream} AND fetched_at < {cutoff} WINDOW request AS (PARTITION BY trace_id, url) \
-         ) earlier WHERE is_outdated)",
+        "DELETE FROM {table} WHERE _stream = {stream} AND {is_old} AND _sequence IN (SELECT _sequence FROM ( \
+         SELECT _sequence, _sequence <= {gone} OR status IN (404, 410) OR _sequence NOT IN ({any}, {served}, {changed}) AS is_outdated, \
+         bool_or(error IS NOT NULL AND NOT {is_old}) OVER request \
+         AND _sequence = min(_sequence) FILTER (WHERE error IS NOT NULL) OVER request AS is_first_failure \
+         FROM {table} WHERE _stream = {stream} WINDOW request AS (PARTITION BY trace_id, url) \
+         ) history WHERE is_outdated AND NOT is_first_failure)",
         gone = latest("change = 'gone'"),
         any = latest("true"),
         served = latest(is_served),
-        changed = latest(&format!("{is_served} AND change IS DISTINCT FROM 'unchanged'")),
-        cutoff = time(cutoff_ms),
+        changed = latest(&format!(
+            "{is_served} AND change IS DISTINCT FROM 'unchanged' AND coalesce(status, 0) NOT IN (302, 303, 307)"
+        )),
     );
     session.client().execute_typed(&statement, &[]).await
 }
