@@ -16,7 +16,7 @@ use crate::{frontier::Frontier, model::shortfall::Kind};
 
 const POLL: Duration = Duration::from_millis(20);
 /// How long a scheduled crawl waits for its sinks.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// While a crawl goes on, a row of this age may be from a line that the comparison has not seen.
 const MARGIN_MS: u64 = 60 * 60 * 1_000;
 
@@ -96,7 +96,7 @@ impl Tables {
         while self.outputs.progress.released() < last {
             let outputs = self.outputs.clone();
             tokio::task::spawn_blocking(move || outputs.flush()).await??;
-            if own.run.every_ms.is_some() && started.elapsed() > PATIENCE {
+            if own.run.every_ms.is_some() && started.elapsed() > WAIT_TIMEOUT {
                 bail!("a sink is behind");
             }
             sleep(POLL).await;

@@ -18,7 +18,7 @@ use super::{
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the files and sinks of the nodes may make no progress.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const READ_BYTES: u64 = 2 << 20;
 
 impl Store {
@@ -35,7 +35,7 @@ impl Store {
             if reached > progress.0 {
                 progress = (reached, Instant::now());
             }
-            if progress.1.elapsed() > PATIENCE {
+            if progress.1.elapsed() > WAIT_TIMEOUT {
                 bail!("the last records of node {} have not reached its files and sinks", late.id().origin);
             }
             sleep(POLL).await;
