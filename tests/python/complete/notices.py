@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import random
+import threading
 from urllib.parse import quote
 
 import pytest
@@ -61,6 +62,20 @@ def test_a_notice_is_waited_out_or_reported(seed):
     assert all(record.get("shortfalls") for record in wrong_pages(job))
     site.default = article
     assert not strictly(job, "--retry-failed") and not wrong_pages(job)
+
+
+def test_a_slow_copy_of_a_notice_counts_with_the_others():
+    copies, is_overtaken = itertools.count(), threading.Event()
+
+    def notice(_):
+        if next(copies) == 2:
+            is_overtaken.wait(20)
+        return html(prose(1))
+
+    site = banning(40, range(6, 9), notice)
+    site.routes["/a/30"] = lambda it: is_overtaken.set() or article(it)
+    job = Crawl(site.url(), "--breaker-cooldown", "300ms", "--per-host", 4)
+    assert not strictly(job) and not wrong_pages(job)
 
 
 def test_probes_keep_the_delay():

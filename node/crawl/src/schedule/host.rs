@@ -54,6 +54,9 @@ pub(crate) struct Host {
     pub(crate) in_flight: u32,
     /// The requests in flight whose patterns are on trial.
     pub(crate) on_trial: Vec<(MessageId, u32)>,
+    /// The URLs in flight, the oldest first, each with the value of `ended` at its start.
+    pub(crate) started: VecDeque<(MessageId, usize)>,
+    pub(crate) ended: usize,
     pub(crate) ready_left: u64,
     /// Links to this host in its own results that wait for their commit. The lease is kept for them.
     pub(crate) unsent_links: u64,

@@ -395,6 +395,10 @@ impl HostScheduler {
                 continue;
             }
             let Some(work) = host.queue.pop_front() else { continue };
+            if host.in_flight == 0 {
+                host.started.clear();
+            }
+            host.started.push_back((work.id, host.ended));
             host.in_flight += 1;
             self.in_flight += 1;
             if let Some(prefetch) = &self.prefetch {

@@ -18,7 +18,7 @@ use crate::{
 impl Run {
     /// Replaces a result that is not to be believed yet by a retry.
     pub(super) fn weigh(&mut self, host: HostId, work: &TaskRef, visited: &mut Visited, now: u64) {
-        self.driver.scheduler.end_trial(
+        self.driver.scheduler.end_visit(
             host,
             work.id,
             visited.evidence.and_then(|evidence| evidence.bounces),

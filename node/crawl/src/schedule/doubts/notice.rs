@@ -9,7 +9,7 @@ use dolomedes_raft::command::rounds::Fingerprint;
 use super::{MAX_URL_BYTES, Probe, push_bounded};
 use crate::model::answer::Answer;
 
-/// The latest pages that are compared. More are kept while the requests in flight delay a probe.
+/// The latest pages that are compared. More are kept while a slow request may still belong among them, or delays a probe.
 const WINDOW: usize = 12;
 const MAX_WINDOW: usize = 512;
 
@@ -125,6 +125,13 @@ impl Notices {
         })
     }
 
+    /// Forgets the pages that no request in flight can be compared with. The slowest was overtaken by so many responses.
+    pub(crate) fn trim(&mut self, overtaken_by: usize) {
+        if self.check.is_none() {
+            self.recent.drain(..self.recent.len().saturating_sub(WINDOW - 1 + overtaken_by));
+        }
+    }
+
     /// `may_be_action`: the URL must not be probed.
     pub(crate) fn on_page(&mut self, url: &str, page: Fingerprint, answer: Answer, may_be_action: bool) {
         let sample = Sample { url: url[..url.floor_char_boundary(MAX_URL_BYTES)].to_owned(), answer };
@@ -137,8 +144,7 @@ impl Notices {
         }
 
         self.recent.retain(|recent| recent.page != page);
-        let window = if self.check.is_some() { MAX_WINDOW } else { WINDOW };
-        push_bounded(&mut self.recent, Recent { answer: answer.hash, page }, window);
+        push_bounded(&mut self.recent, Recent { answer: answer.hash, page }, MAX_WINDOW);
         if self.check.is_some() || url.len() > MAX_URL_BYTES {
             return;
         }
@@ -255,6 +261,7 @@ mod tests {
                 let letter = word.trim_matches(['?', '=', '!']);
                 let answer = Answer::of_text("/", format!("<title>{letter}</title>").as_bytes());
                 let Some((probe, _)) = notices.probe() else {
+                    notices.trim(0);
                     notices.on_page(letter, (page as u128).into(), answer, false);
                     told.push(letter.to_owned());
                     continue;

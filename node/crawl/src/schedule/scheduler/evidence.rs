@@ -79,8 +79,15 @@ impl HostScheduler {
     }
 
     /// Call it for every URL that was started.
-    pub(crate) fn end_trial(&mut self, id: HostId, message: MessageId, bounces: Option<bool>) {
+    pub(crate) fn end_visit(&mut self, id: HostId, message: MessageId, bounces: Option<bool>) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
+        let overtaken_by = host.started.front().map_or(0, |(_, ended)| host.ended - ended);
+        host.session.doubts.notices.trim(overtaken_by);
+        if let Some(at) = host.started.iter().position(|(own, _)| *own == message) {
+            host.started.remove(at);
+        }
+        host.ended += 1;
+
         let Some(at) = host.on_trial.iter().position(|(own, _)| *own == message) else { return };
         let (_, pattern) = host.on_trial.swap_remove(at);
         if let Some(bounces) = bounces {

@@ -148,6 +148,8 @@ impl HostScheduler {
         let passes_on = self.passes_on(&grant.lease.key, &note.rejected_workers);
         let mut host = Host {
             on_trial: Vec::new(),
+            started: Default::default(),
+            ended: 0,
             lease: grant.lease.clone(),
             lease_until: until,
             pace,
