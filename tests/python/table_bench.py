@@ -48,3 +48,11 @@ def test_rate_of_the_sink_beside_psql():
     subprocess.run(["psql", "-Xq1f", script, database.url], check=True)
     print(f"psql: {ROWS / (time.monotonic() - start):.0f} rows/s")
     assert int(database.sql(f"SELECT count(*) FROM {table}")) == ROWS
+
+
+def test_checking_an_equal_table():
+    site = Site({"/": lambda request: hits(range(ITEMS)[500 * (page_number(request) - 1) :][:500])})
+    for name, sink in {"without a table": [], "with a table": ["--sink", f"{Postgres().url}?only=items"]}.items():
+        spider = Spider(site.url(), PAGED)
+        measure(f"the first round {name}", spider.start("--refresh", *sink))
+        measure(f"an unchanged round {name}", spider.start("--refresh", "--strict", *sink))

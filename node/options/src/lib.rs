@@ -24,7 +24,7 @@ pub use cron::Cron;
 pub use options::{
     BrowserOptions, CrawlOptions, HttpChoice, JobOptions, NetworkOptions, PolitenessBy, RenderOptions, Switch,
 };
-pub use recrawl::{ChangeBy, Every};
+pub use recrawl::{ChangeBy, Every, Keep};
 pub use secret::SecretPem;
 
 /// A usage error, as opposed to a runtime failure. The exit code is 2.

@@ -1,5 +1,7 @@
 //! The values of the recrawl options.
 
+use std::{num::NonZeroU64, str::FromStr, time::Duration};
+
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -63,6 +65,63 @@ pub enum ChangeBy {
     Content,
     /// The items that the rules extract
     Items,
+}
+
+/// How much history stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Value", into = "Value")]
+pub enum Keep {
+    /// The last rounds.
+    Rounds(NonZeroU64),
+    /// The rounds that have a record of at most this age in milliseconds, and the last one.
+    Age(u64),
+}
+
+impl FromStr for Keep {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.ends_with(['m', 'M']) {
+            return Err("`m` could be minutes or months; give the age in days, such as 180d");
+        }
+        let keep = if text.ends_with(char::is_alphabetic) {
+            units::duration(text).ok().map(Self::Age)
+        } else {
+            text.parse().ok().map(Self::Rounds)
+        };
+        keep.ok_or("expected a number of rounds from 1, such as 30, or an age, such as 90d")
+    }
+}
+
+impl TryFrom<Value> for Keep {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        match value {
+            Value::String(text) => text.parse(),
+            other => other.to_string().parse(),
+        }
+    }
+}
+
+impl From<Keep> for Value {
+    fn from(keep: Keep) -> Self {
+        const DAY_MS: u64 = 86_400_000;
+        match keep {
+            Keep::Rounds(count) => count.get().into(),
+            Keep::Age(ms) if ms % DAY_MS == 0 => format!("{}d", ms / DAY_MS).into(),
+            Keep::Age(ms) => format!("{ms}ms").into(),
+        }
+    }
+}
+
+impl Keep {
+    /// How often it is applied under `--every`, where no round ends.
+    pub fn interval(self, every_ms: u64) -> Duration {
+        let age_ms = if let Self::Age(ms) = self { ms } else { 0 };
+        Duration::from_millis((age_ms / 8).max(every_ms))
+            .clamp(Duration::from_secs(5), Duration::from_hours(24))
+    }
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ impl Reader {
 }
 
 /// A start line and the valid fields after it; `None` at the end of the input.
-fn head(input: &mut impl BufRead) -> io::Result<Option<(String, HeaderMap)>> {
+pub(crate) fn head(input: &mut impl BufRead) -> io::Result<Option<(String, HeaderMap)>> {
     let (mut start, mut fields) = (None, HeaderMap::new());
     for line in input.take(MAX_HEAD_BYTES).split(b'\n') {
         match (line?.trim_ascii(), &start) {

@@ -1,7 +1,6 @@
 //! `dolomedes crawl`: runs an embedded crawl, shows its progress and prints its summary.
 
 pub(super) mod identity;
-mod keep;
 mod parent;
 pub(super) mod running;
 mod save;
@@ -14,7 +13,7 @@ use dolomedes_crawl::{
     crawl::{End, FullSummary},
 };
 use dolomedes_options::CrawlOptions;
-use dolomedes_sink::sink::retention::Keep;
+use dolomedes_telemetry::notice;
 use dolomedes_web::HttpArgs;
 
 use self::save::Save;
@@ -33,9 +32,6 @@ pub(super) struct CrawlArgs {
     /// Like --refresh, but read the pages from this crawl's WARC files and download nothing, as after an edit of the rules
     #[arg(long, conflicts_with_all = ["fresh", "every", "retry_failed"], help_heading = "Recrawl")]
     reextract: bool,
-    /// At the end, remove history beyond this number of rounds, such as 30, or this age, such as 90d. The current pages and items stay
-    #[arg(long, value_name = "ROUNDS|AGE", conflicts_with = "parent", help_heading = "Recrawl")]
-    keep: Option<Keep>,
     /// Exit with 3 if the result is incomplete
     #[arg(long, help_heading = "Output")]
     strict: bool,
@@ -56,7 +52,7 @@ pub(super) fn allow_repeated_switch(arg: clap::Arg) -> clap::Arg {
 
 /// Runs the command.
 pub(super) fn run(
-    CrawlArgs { mut options, name, save, reextract, keep, strict, http, handlers, parent }: CrawlArgs,
+    CrawlArgs { mut options, name, save, reextract, strict, http, handlers, parent }: CrawlArgs,
 ) -> anyhow::Result<Exit> {
     if parent {
         parent::exit_with_parent();
@@ -72,11 +68,7 @@ pub(super) fn run(
         read_from_archive(&mut config).map_err(Usage)?;
     }
     let save = save.map(|path| Save::new(path, &config)).transpose()?;
-    if keep.is_some() && config.run.every_ms.is_some() {
-        let cause = "--keep works at the end of a run, and --every has none; run the crawl with --refresh from a timer";
-        return Err(Usage(anyhow::anyhow!(cause)).into());
-    }
-    let retention = keep.map(|keep| (keep, config.clone()));
+    let retention = (config.run.keep.is_some() && config.run.every_ms.is_none()).then(|| config.clone());
     identity::confirm_joining(&config)?;
 
     let json = config.output.json;
@@ -97,11 +89,23 @@ pub(super) fn run(
         };
         print(&summary, json, stdout_is_sink)?;
         saved?;
-        if let Some((keep, config)) = retention {
-            keep::apply(keep, &config, &ended)?;
+        if let Some(config) = retention {
+            prune(&config, &ended)?;
         }
         Ok(ended.exit(strict))
     })
+}
+
+fn prune(config: &CrawlConfig, ended: &running::Ended) -> anyhow::Result<()> {
+    if ended.exit(false) != Exit::Done {
+        notice!("--keep removed nothing, because the crawl has stopped or failed");
+        return Ok(());
+    }
+    let pruned = dolomedes_crawl::crawl::prune(config, &mut super::progress::counter("lines read"));
+    if let Some(message) = pruned.context("the crawl has ended, but --keep has failed")? {
+        notice!("{message}");
+    }
+    Ok(())
 }
 
 fn read_from_archive(config: &mut CrawlConfig) -> anyhow::Result<()> {

@@ -39,6 +39,8 @@ def listing(count=10, render=hits):
 def prices(lines):
     table = {line["data"]["id"]: line["data"]["price"] for line in lines}
     assert len(table) == len(lines) or None in table
+    if None in table:
+        table[None] = sorted(str(line["data"]["price"]) for line in lines if line["data"]["id"] is None)
     return table
 
 

@@ -1,10 +1,13 @@
 """`--keep` removes history, and nothing that still holds."""
 
+import gzip
+import json
+import re
 import shutil
 
 import pytest
 
-from kit import NOT_FOUND, Response, Site, contains, dolomedes, html, links, redirect
+from kit import NOT_FOUND, Response, Site, contains, dolomedes, html, links, redirect, wait_for
 from render.harness import Crawl
 from tables.harness import HITS, Postgres, Spider, hits
 
@@ -101,6 +104,43 @@ def test_a_crash_while_a_file_is_replaced(done, is_renamed, tmp_path):
     assert not [*root.rglob("*.pending"), *root.rglob(".dolomedes-pruned-*"), *root.rglob("*.added-*")]
 
 
-@pytest.mark.parametrize(("options", "cause"), [(["0"], "such as 30"), (["6m"], "months"), (["3", "--every", "1h"], "--refresh")])
+def test_a_crawl_without_end_prunes_as_it_goes():
+    site = Site({})
+    stock(site, 0)
+    spider = spider_of(site)
+    child = spider.start("--every", "1s", "--keep", "1s")
+    wait_for("retention", lambda: "--keep removed" in child.stderr)
+    prices = stock(site, 1)
+    wait_for("the new prices", lambda: spider.table() == prices)
+    child.kill()
+    assert len(spider.records()) < len(site.log) - 4
+
+
+def archived(out):
+    """The headers of each indexed record."""
+    for line in (out / "warc/index.cdxj").read_text().splitlines():
+        place = json.loads(line.split(" ", 2)[2])
+        record = gzip.decompress((out / "warc" / place["filename"]).read_bytes()[int(place["offset"]) :][: int(place["length"])])
+        yield dict(re.findall(r"WARC-(\S+): (\S+)", record.decode()))
+
+
+def test_an_archive_keeps_what_its_revisits_refer_to():
+    def tagged(request):
+        return Response(status=304) if request.headers["If-None-Match"] else html("constant", headers={"ETag": '"1"'})
+
+    site = Site({"/": html(links("/tagged", "/a", "/twin")), "/tagged": tagged})
+    crawl, sizes = Crawl(site.url(), "--warc", "--keep", "2", "--content", "text", "--strict"), []
+    for night in range(7):
+        site.routes |= dict.fromkeys(["/a", "/twin"], html(f"night {night}"))
+        records = list(archived(crawl.run("--refresh").out))
+        wanted = {(it["Refers-To-Target-URI"], it["Refers-To-Date"]) for it in records if it["Type"] == "revisit"}
+        assert wanted and wanted <= {(it["Target-URI"], it["Date"]) for it in records}
+        sizes.append((len(records), len(list(crawl.out.glob("warc/*")))))
+    assert sizes[-1] == sizes[-3]
+    assert {"constant", "night 6"} <= {it.text for it in crawl.run("--reextract").records()[-4:]}
+    assert len(list(archived(crawl.run("--fresh").out))) == 4
+
+
+@pytest.mark.parametrize(("options", "cause"), [(["0"], "such as 30"), (["6m"], "months"), (["3", "--every", "1h"], "an age")])
 def test_mistakes(options, cause):
     contains(spider_of(Site({})).start("--keep", *options).finish(2).stderr, cause)

@@ -1,7 +1,7 @@
 //! The validated limits and politeness settings.
 
 use dolomedes_document::url::pattern::UrlPatterns;
-use dolomedes_options::{ChangeBy, JobOptions, PolitenessBy, Switch};
+use dolomedes_options::{ChangeBy, JobOptions, Keep, PolitenessBy, Switch};
 use dolomedes_raft::command::rounds::Schedule;
 
 use super::bounds::{bounded, deadline, positive};
@@ -108,6 +108,8 @@ pub struct RunConfig {
     pub only_changes: bool,
     /// Whether items may vanish in bulk.
     pub accept_gone: bool,
+    /// How much history stays.
+    pub keep: Option<Keep>,
     /// How long after its download a page is requested conditionally.
     pub max_validator_age_ms: Option<u64>,
     /// What shares the delay and the per-host limit.
@@ -135,6 +137,10 @@ impl RunConfig {
                 || options.rules_text.is_some()
                 || options.assets_host.is_empty(),
             "--assets-host needs --assets, or rules with downloads"
+        );
+        anyhow::ensure!(
+            options.every.is_none() || !matches!(options.keep, Some(Keep::Rounds(_))),
+            "--every has no rounds to count; give --keep an age, such as 30d"
         );
         let assets_hosts = options
             .assets_host
@@ -166,6 +172,7 @@ impl RunConfig {
             change_by: options.change_by,
             only_changes: options.only_changes,
             accept_gone: options.accept_gone,
+            keep: options.keep,
             replays: false,
             max_validator_age_ms: if options.full { Some(0) } else { options.max_validator_age },
             traps: options.traps != Some(Switch::Off),

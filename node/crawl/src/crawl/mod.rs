@@ -8,6 +8,7 @@ mod large_bodies;
 pub(crate) mod open;
 mod preflight;
 mod recrawl;
+mod retention;
 mod scraper;
 mod seeding;
 mod single;
@@ -39,6 +40,7 @@ use self::{
 pub use self::{
     open::{AttachedJob, queue_rules, random_seed},
     recrawl::schedule_commands,
+    retention::prune,
     scraper::{Refusal, Scrape, Scraper, failure_kind},
     single::{Gate, Single, SinglePage, Step},
 };
@@ -193,9 +195,39 @@ async fn run_embedded(
             .run_until_cancelled(seeding::add_seeds(&frontier, &attached, &config, seed_file, &watch))
             .await;
         let interrupted = seeded.transpose()?.is_none();
-        let limits = limits(&config);
-        let mut worked =
-            work(&frontier, &dirs, attached, &config, limits, requester, watch.clone(), clock, stop).await?;
+        let mut requester = requester;
+        let mut worked = loop {
+            let pause = stop.child_token();
+            let mut is_due = false;
+            let working = work(
+                &frontier,
+                &dirs,
+                attached.clone(),
+                &config,
+                limits(&config),
+                requester,
+                watch.clone(),
+                clock,
+                pause.clone(),
+            );
+            let worked = tokio::select! {
+                worked = working => worked?,
+                never = retention::pause_when_due(&config.run, &pause, &mut is_due) => match never {},
+            };
+            if worked.end != End::Stopped || stop.is_cancelled() || !is_due {
+                break worked;
+            }
+
+            let own = config.clone();
+            match tokio::task::spawn_blocking(move || prune(&own, &mut |_| {})).await? {
+                Ok(message) => message.into_iter().for_each(|message| watch.notify(message)),
+                Err(error) => {
+                    watch.notify(format!("warning: --keep has failed, and is tried again later: {error:#}"))
+                }
+            }
+            open::keep_added_rows(&dirs.sinks, &config.job.out, &watch)?;
+            requester = Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)?;
+        };
         if interrupted {
             (worked.end, worked.already_finished) = (End::Stopped, false);
         }

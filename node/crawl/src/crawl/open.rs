@@ -182,7 +182,11 @@ pub(crate) async fn open(
             rotate_bytes: config.run.warc_size,
             ..WarcOptions::default()
         };
-        sinks.push(Box::new(Warc::open(&config.job.out, &offsets, warc)?));
+        let mut warc = Warc::open(&config.job.out, &offsets, warc)?;
+        if config.run.keep.is_some() && !in_cluster {
+            warc.end_file();
+        }
+        sinks.push(Box::new(warc));
     }
     let node = in_cluster.then(|| dirs.warc_name.clone());
     let part = config.data_dir.clone();

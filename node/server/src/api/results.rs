@@ -123,7 +123,9 @@ impl ResultService {
                         reply.has_more = true;
                         break;
                     }
-                    *cursor.offsets.entry(part.origin).or_default() += line.len() as u64;
+                    let (end, line) = dolomedes_sink::part::split_kept(line);
+                    let offset = cursor.offsets.entry(part.origin).or_default();
+                    *offset = end.unwrap_or(*offset + line.len() as u64);
                     let line = v1::ResultLine {
                         json: part.data.slice_ref(line.trim_ascii_end()),
                         cursor: cursor.to_string(),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_options::{Cron, cron, location::NodeSelector};
+use dolomedes_options::{Cron, Keep, cron, location::NodeSelector};
 use dolomedes_raft::group::SubmitError;
 use tokio::time::Instant;
 
@@ -28,6 +28,8 @@ pub(crate) struct Settings {
     pub created_ms: Option<u64>,
     pub cron: Option<Cron>,
     pub expire_after_ms: Option<u64>,
+    pub keep: Option<Keep>,
+    pub every_ms: Option<u64>,
 }
 
 impl Settings {
@@ -41,6 +43,8 @@ impl Settings {
             per_host: options.per_host.unwrap_or(1),
             nodes: NodeSelector::of(&options).unwrap_or_default(),
             has_sinks: !options.sink.is_empty(),
+            keep: options.keep,
+            every_ms: options.every.map(|every| every.min_ms),
             created_ms,
             cron: Cron::of(&options).ok().flatten(),
             expire_after_ms: cron::expire_after_ms(&options).ok().flatten(),

@@ -155,8 +155,12 @@ impl Spec {
         let mut options = self.options.clone();
         if !self.ca.is_empty() {
             let path = dir.join("ca.pem");
-            #[expect(clippy::disallowed_methods, reason = "a file in the job's directory")]
-            std::fs::write(&path, &self.ca).with_context(|| format!("cannot write `{}`", path.display()))?;
+            // A run may be reading it.
+            if !std::fs::read(&path).is_ok_and(|found| found == self.ca.as_bytes()) {
+                #[expect(clippy::disallowed_methods, reason = "a file in the job's directory")]
+                std::fs::write(&path, &self.ca)
+                    .with_context(|| format!("cannot write `{}`", path.display()))?;
+            }
             options.network.ca_file = Some(path);
         }
         let mut config = resolve::job(self.seeds.clone(), &options, dir.to_owned(), dir.join("out"))?;

@@ -57,10 +57,14 @@ pub(crate) async fn read_lines(
     bytes: u64,
     may_be_short: bool,
 ) -> anyhow::Result<(Vec<u8>, bool)> {
+    let file = format!("{OUT}{name}");
+    if offset <= reader.base().await.floor(&file) {
+        return Ok(reader.remaining_lines(&file, offset, bytes).await?);
+    }
+
     // From the line feed before the cursor.
-    let before = offset.min(1);
-    let (mut data, has_more) = reader.lines(&format!("{OUT}{name}"), offset - before, bytes + before).await?;
-    if before == 1 && !(data.is_empty() && may_be_short) {
+    let (mut data, has_more) = reader.lines(&file, offset - 1, bytes + 1).await?;
+    if !(data.is_empty() && may_be_short) {
         anyhow::ensure!(data.starts_with(b"\n"), ForeignCursor);
         data.remove(0);
     }

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use dolomedes_netproto::wire::v1;
 use dolomedes_sink::{
-    part::{Block, Disk, OUT, Reader},
+    part::{Block, Disk, OUT, Reader, split_kept},
     record::FILES_DIR,
     sink::committed_files,
 };
@@ -174,6 +174,7 @@ impl Export {
     async fn files(&mut self, reader: &mut Reader) -> BTreeMap<String, Vec<Block>> {
         let mut files = BTreeMap::<String, Vec<Block>>::new();
         let mut position = v1::PartHead::default();
+        let base = reader.base().await;
         loop {
             let entries = match reader.entries(&mut position).await {
                 Ok(Some(entries)) => entries,
@@ -188,10 +189,15 @@ impl Export {
                 .filter(|entry| entry.sequence <= reader.limit)
                 .flat_map(|entry| entry.blocks)
             {
-                let Some(name) = block.file.strip_prefix(OUT) else { continue };
+                let kept = base.kept_in(&block).map(|(file, _)| file);
+                let Some(name) = kept.unwrap_or(&block.file).strip_prefix(OUT) else { continue };
                 let blocks = files.entry(name.to_owned()).or_default();
+                if kept.is_some() {
+                    blocks.insert(blocks.partition_point(|it| !it.file.starts_with(OUT)), block);
+                    continue;
+                }
                 let is_long = blocks.len() > BATCH_BLOCKS;
-                match blocks.last_mut() {
+                match blocks.last_mut().filter(|last| last.file == block.file) {
                     // A download that was fetched twice.
                     Some(last) if block.at < last.at + last.bytes => {}
                     Some(last) if is_long && last.bytes + block.bytes <= BATCH_BYTES / 4 => {
@@ -214,11 +220,16 @@ impl Export {
             let count = blocks
                 .iter()
                 .take(BATCH_BLOCKS)
-                .take_while(|block| block.at < first.at + BATCH_BYTES)
+                .take_while(|block| block.file == first.file && block.at < first.at + BATCH_BYTES)
                 .count();
             for content in reader.each_block(&blocks[..count]).await {
                 match content {
-                    Ok(data) => {
+                    Ok(mut data) => {
+                        if !first.file.starts_with(OUT) {
+                            let lines =
+                                data.split_inclusive(|byte| *byte == b'\n').map(|line| split_kept(line).1);
+                            data = Vec::from_iter(lines).concat().into();
+                        }
                         for at in (0..data.len().max(1)).step_by(CHUNK) {
                             let data = data.slice(at..data.len().min(at + CHUNK));
                             self.sender.send(Ok(v1::ExportChunk { file: name.to_owned(), data })).await?;

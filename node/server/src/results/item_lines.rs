@@ -1,69 +1,47 @@
 //! Collects the item lines of a job from all its parts, for the comparison with a sink's tables.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    io::{BufWriter, Write as _},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use dolomedes_items::{FILE, GONE_FILE};
-use dolomedes_sink::sink::heal::ItemLines;
-use tokio::{
-    io::AsyncWriteExt as _,
-    time::{Instant, sleep},
-};
+use dolomedes_sink::{part::OUT, sink::heal::ItemLines};
+use tokio::time::{Instant, sleep};
 
 use super::{
     Store,
-    copies::{plan::View, reader},
-    cursor::read_lines,
+    copies::{Copies, plan::View, reader},
 };
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long the files and sinks of the nodes may make no progress.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
-const READ_BYTES: u64 = 2 << 20;
 
 impl Store {
     /// Waits until the files and the remote sinks have every record that is committed now.
     pub(crate) async fn item_lines(self: Arc<Self>, job: String) -> anyhow::Result<ItemLines> {
         let copies = self.copies().context("the cluster is not upgraded")?;
         let results = self.results_of(&job).await?;
-        let wanted = copies.parts(&job, true).await?;
-        let mut progress = (0, Instant::now());
-        let parts = loop {
-            let parts = copies.parts(&job, true).await?;
-            let Some(late) = parts.iter().find(|part| !has_caught_up(part, &wanted)) else { break parts };
-            let reached = parts.iter().map(|part| part.best().cut).fold(0, u64::saturating_add);
-            if reached > progress.0 {
-                progress = (reached, Instant::now());
-            }
-            if progress.1.elapsed() > WAIT_TIMEOUT {
-                bail!("the last records of node {} have not reached its files and sinks", late.id().origin);
-            }
-            sleep(POLL).await;
-        };
+        let parts = settled_parts(&copies, &job).await?;
 
-        let mut file = tokio::fs::File::from(tempfile::tempfile_in(&self.dir)?);
+        let mut file = BufWriter::new(tempfile::tempfile_in(&self.dir)?);
         for name in [FILE, GONE_FILE] {
             for part in parts.iter().filter(|part| !part.is_void()) {
                 if let Some(gap) = part.gap(true) {
                     bail!(gap);
                 }
-                let mut reader = reader(&copies, part);
-                let mut offset = 0;
-                loop {
-                    let (lines, has_more) = read_lines(&mut reader, name, offset, READ_BYTES, false).await?;
-                    file.write_all(&lines).await?;
-                    offset += lines.len() as u64;
-                    if !has_more {
-                        break;
-                    }
-                }
+                reader(&copies, part)
+                    .each_line(&format!("{OUT}{name}"), |_, line| Ok(file.write_all(line)?))
+                    .await?;
             }
         }
-        file.flush().await?;
 
         let records = parts.iter().map(|part| part.best().records).fold(0, u64::saturating_add);
         let is_whole = records >= results && !parts.iter().any(View::is_void);
-        Ok(ItemLines { files: vec![(job, file.into_std().await)], is_whole })
+        Ok(ItemLines { files: vec![(job, file.into_inner()?)], is_whole })
     }
 
     /// The records that a job has committed in all its rounds.
@@ -85,4 +63,22 @@ fn has_caught_up(part: &View, wanted: &[View]) -> bool {
     let head = part.best();
     // While a Parquet file waits for more rows, the head does not show how far the remote sinks are.
     part.record.end.is_some() || head.sequence >= committed && head.cut >= committed.min(head.written)
+}
+
+/// The parts of a job, once they have every record that is committed now.
+pub(super) async fn settled_parts(copies: &Copies, job: &str) -> anyhow::Result<Vec<View>> {
+    let wanted = copies.parts(job, true).await?;
+    let mut progress = (0, Instant::now());
+    loop {
+        let parts = copies.parts(job, true).await?;
+        let Some(late) = parts.iter().find(|part| !has_caught_up(part, &wanted)) else { return Ok(parts) };
+        let reached = parts.iter().map(|part| part.best().cut).fold(0, u64::saturating_add);
+        if reached > progress.0 {
+            progress = (reached, Instant::now());
+        }
+        if progress.1.elapsed() > WAIT_TIMEOUT {
+            bail!("the last records of node {} have not reached its files and sinks", late.id().origin);
+        }
+        sleep(POLL).await;
+    }
 }

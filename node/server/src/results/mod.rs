@@ -13,6 +13,7 @@ pub(crate) mod holders;
 mod item_lines;
 mod reader;
 pub(crate) mod requeue;
+mod retention;
 pub(crate) mod rollback;
 mod without_copies;
 

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_raft::cluster::{META, Restore};
-use dolomedes_sink::part::{Disk, Entry, Reader};
+use dolomedes_sink::part::{Base, Disk, Entry, Reader};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -46,6 +46,9 @@ struct SavedPart {
     record: v1::PartRecord,
     #[prost(string, repeated, tag = "2")]
     packs: Vec<String>,
+    /// Its [`Base`] as JSON, if retention has removed something.
+    #[prost(bytes, tag = "3")]
+    base: Vec<u8>,
 }
 
 fn folder(cluster: &str) -> String {
@@ -98,13 +101,16 @@ impl Results {
         let existing = store.files(&folder).await?;
         let mut index = Index::default();
         for part in std::mem::take(&mut self.parts) {
-            let packs = self.save_part(store, &folder, &existing, &part).await;
+            let mut reader = copies::reader(&self.client, &part);
+            let base = reader.base().await;
+            let base = if base == Base::default() { Vec::new() } else { serde_json::to_vec(&base)? };
+            let packs = self.save_part(store, &folder, &existing, &part, reader).await;
             let packs = packs
                 .with_context(|| format!("cannot save the results of job {}", job_of(&part.id().job)))?;
             let mut record = part.record.clone();
             record.needs_requeue |= record.end.is_none();
             record.end.get_or_insert(at_cut(part.best()));
-            index.parts.push(SavedPart { record, packs });
+            index.parts.push(SavedPart { record, packs, base });
         }
         Ok((index.encode_to_vec(), self.uploaded))
     }
@@ -115,10 +121,10 @@ impl Results {
         folder: &str,
         existing: &BTreeSet<String>,
         part: &View,
+        mut reader: Reader,
     ) -> anyhow::Result<Vec<String>> {
         let v1::PartId { group, queue, origin, .. } = part.id();
-        let mut reader = copies::reader(&self.client, part);
-        let mut position = v1::PartHead::default();
+        let mut position = reader.base().await.start();
         let mut start = position;
         let mut packs = Vec::new();
         let mut pending = Vec::new();
@@ -126,9 +132,14 @@ impl Results {
         while let Some(entries) = reader.entries(&mut position).await? {
             for entry in entries {
                 let end = entry.head;
-                bytes += entry.data_bytes() + entry.line.len() as u64;
+                bytes +=
+                    Entry::parse(&entry.line, 0).unwrap_or_default().data_bytes() + entry.line.len() as u64;
                 pending.push(entry);
-                if bytes < PACK_BYTES && end.bytes < reader.head.bytes {
+                // After retention has moved the start, the packs fall back into step with those that exist.
+                let next = format!("{group}.{queue}.{origin}-{:016x}-", end.hash);
+                let meets_pack =
+                    existing.range(next.clone()..).next().is_some_and(|name| name.starts_with(&next));
+                if bytes < PACK_BYTES && !meets_pack && end.bytes < reader.head.bytes {
                     continue;
                 }
                 let name =
@@ -154,15 +165,22 @@ async fn pack(reader: &mut Reader, entries: &[Entry]) -> anyhow::Result<Bytes> {
     let mut pack = Vec::new();
     for entry in entries {
         pack.extend_from_slice(&entry.line);
-        data.by_ref().take(entry.blocks.len()).for_each(|block| pack.extend_from_slice(&block));
+        // Zeros stand for the blocks that retention has dropped, so that the format does not depend on the base.
+        for block in Entry::parse(&entry.line, 0).unwrap_or_default().blocks {
+            if entry.blocks.contains(&block) {
+                pack.extend(data.next().unwrap_or_default());
+            } else {
+                pack.resize(pack.len() + block.bytes as usize, 0);
+            }
+        }
     }
     Ok(super::file::compress(&pack)?.into())
 }
 
 /// Verifies a pack, and appends it to a copy.
-fn unpack(pack: &[u8], disk: &Disk) -> anyhow::Result<()> {
+fn unpack(pack: &[u8], disk: &Disk, base: &Base) -> anyhow::Result<()> {
     let mut rest = Bytes::from(zstd::bulk::decompress(pack, copies::MAX_REPLY_BYTES)?);
-    let mut offset = disk.log_bytes();
+    let mut offset = disk.log_bytes().max(base.start().bytes);
     let mut blocks = Vec::new();
     let mut data = Vec::new();
     let mut entries = Vec::new();
@@ -171,6 +189,9 @@ fn unpack(pack: &[u8], disk: &Disk) -> anyhow::Result<()> {
         rest = rest.slice(entry.line.len()..);
         for block in &entry.blocks {
             let content = rest.split_to(rest.len().min(block.bytes as usize));
+            if base.drops(block) {
+                continue;
+            }
             ensure!(block.matches(&content), "a block of `{}` is damaged", block.file);
             blocks.push(block.clone());
             data.push(content);
@@ -203,7 +224,8 @@ impl Index {
         forget_parts(restore)?;
         let dir = restore.path().join("jobs");
         let mut count = 0;
-        for SavedPart { record, packs } in self.parts {
+        for SavedPart { record, packs, base } in self.parts {
+            let base = if base.is_empty() { Base::default() } else { serde_json::from_slice(&base)? };
             let record = v1::PartRecord { nodes: vec![node], needs_requeue: false, ..record };
             let id = record
                 .id
@@ -215,7 +237,7 @@ impl Index {
             dolomedes_storage::private::create_dir(&disk.0)?;
             for name in packs {
                 let pack = tokio::runtime::Handle::current().block_on(store.get(&folder(cluster), &name))?;
-                unpack(&pack, &disk)
+                unpack(&pack, &disk, &base)
                     .with_context(|| format!("cannot restore `{}`", store.shown(&folder(cluster), &name)))?;
             }
             ensure!(
@@ -225,7 +247,7 @@ impl Index {
             );
             copies::save_record(&disk.0, &record)?;
             restore.apply(META, records::set(&id, Some(&record), None))?;
-            count += end.records;
+            count += end.records.saturating_sub(base.removed);
         }
         Ok(count)
     }

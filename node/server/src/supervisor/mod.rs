@@ -7,6 +7,7 @@ pub mod decision;
 mod departure;
 mod fitness;
 mod load;
+mod retention;
 mod roster;
 mod runner;
 mod seal;
@@ -89,6 +90,7 @@ impl Supervisor {
             tokio::time::sleep(RETRY_DELAY).await;
         }
         tokio::spawn(cleanup::run(self.clone()));
+        tokio::spawn(retention::run(self.clone()));
     }
 
     /// Polls the job list and runs the jobs until [`stop`](Self::stop).
@@ -294,11 +296,13 @@ impl Supervisor {
         }
     }
 
-    /// Stops the part's run for a hand-over, and waits for its end.
+    /// Stops the part's run for a hand-over or for retention, and waits for its end.
     pub(crate) async fn begin_transit(&self, job: &str, part: Part) -> anyhow::Result<Transit> {
         let name = FrontierName::new(job);
         if std::mem::replace(&mut self.entry(&mut self.table(), &name, part).in_transit, true) {
-            anyhow::bail!("these records are already being handed over; try again when that has ended");
+            anyhow::bail!(
+                "these records are already being handed over or pruned; try again when that has ended"
+            );
         }
 
         let transit = Transit(self.table.clone(), part);

@@ -45,7 +45,7 @@ pub(super) struct Entry {
     pub working: Option<RunningJob>,
     /// The last run ended cleanly, so nothing is left to do unless the job is running.
     pub ended_cleanly: bool,
-    /// Its directory is being copied, so no run may start.
+    /// Its directory is being copied or pruned, so no run may start.
     pub in_transit: bool,
     /// False once a run has found that another node holds it.
     pub held: bool,
@@ -99,7 +99,7 @@ impl Entry {
     }
 }
 
-/// Keeps the node from running a part while its directory is copied.
+/// Keeps the node from running a part while its directory is copied or pruned.
 pub(crate) struct Transit(pub(super) Arc<Table>, pub(super) Part);
 
 impl Drop for Transit {

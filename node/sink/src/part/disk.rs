@@ -72,10 +72,8 @@ impl Disk {
         for window in [4 << 10, MAX_LINE_BYTES] {
             let from = end.saturating_sub(window);
             let text = self.read_range(LOG, from, end - from)?;
-            for start in memchr::memrchr_iter(b'\n', &text).map(|at| at + 1).chain([0]) {
-                if let Some(entry) = Entry::parse(&text.slice(start..), from + start as u64) {
-                    return Ok(entry);
-                }
+            if let Some(entry) = Entry::last_in(&text, from) {
+                return Ok(entry);
             }
         }
         Ok(Entry::default())

@@ -11,6 +11,8 @@ use dolomedes_netproto::wire::v1::{FileRange, PartHead};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::base::{Base, KEPT};
+
 /// The log's name in the directory of a part.
 pub const LOG: &str = "checksums";
 /// Where a writer notes the length of the log after each sync. Without it, lost lines would look like those that a crash has kept
@@ -26,7 +28,7 @@ pub(super) const MAX_LINE_BYTES: u64 = 4 << 20;
 /// Whether `file` may be read or written for another node.
 pub(super) fn is_shared(file: &str) -> bool {
     let is_plain = Path::new(file).components().all(|part| matches!(part, Component::Normal(_)));
-    is_plain && (file == LOG || file == SKIP_LOG || file.starts_with(OUT))
+    is_plain && (file == LOG || file == SKIP_LOG || file.starts_with(OUT) || file.starts_with(KEPT))
 }
 
 /// A range of a file. In JSON Lines it ends with a line.
@@ -83,6 +85,9 @@ pub(crate) struct State {
     pub warc: u32,
     /// The listed bytes of the files that can grow.
     pub lengths: BTreeMap<String, u64>,
+    /// From cluster version 5.
+    #[serde(default, skip_serializing_if = "Base::is_empty")]
+    pub base: Base,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -131,6 +136,14 @@ impl Entry {
             return None;
         }
         Some(Self::of(serde_json::from_slice(json).ok()?, hash, offset, text.slice(..=end)))
+    }
+
+    /// The last intact line of `text`.
+    pub(super) fn last_in(text: &Bytes, offset: u64) -> Option<Self> {
+        // A new copy has a hole before the start of its log.
+        let first = text.iter().take_while(|byte| **byte == 0).count();
+        let mut starts = memchr::memrchr_iter(b'\n', text).map(|at| at + 1).chain([first]);
+        starts.find_map(|start| Self::parse(&text.slice(start..), offset + start as u64))
     }
 
     fn of(Line { after, sequence, blocks, state }: Line, hash: u64, offset: u64, line: Bytes) -> Self {

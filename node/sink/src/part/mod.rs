@@ -4,13 +4,16 @@
 //! A [`Reader`] takes each line and block from the first source that has it intact. Exports, copies, repairs and backups all read
 //! through one.
 
+pub(crate) mod base;
 mod disk;
 pub(crate) mod log;
 mod reader;
+mod release;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
+    base::{Base, split_kept},
     disk::Disk,
     log::{Block, Entry, LOG, OUT},
     reader::{Reader, Source, Unreadable},

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{FileRange, PartHead};
 
-use super::{Block, Entry, LOG, log::MAX_LINE_BYTES};
+use super::{Base, Block, Entry, LOG, log::MAX_LINE_BYTES, split_kept};
 
 /// How much of the log is read at a time, unless a line is longer.
 const WINDOW: u64 = 64 << 10;
+/// Enough for most lines.
+const LAST_LINE_BYTES: u64 = 2 << 10;
 /// A batch of entries ends with the one that brings its blocks to this size.
 const BATCH_BYTES: u64 = 4 << 20;
 
@@ -44,12 +46,35 @@ pub struct Reader {
     pub head: PartHead,
     /// Entries after this sequence number are no results, because their pages were queued again.
     pub limit: u64,
+    base: Option<Base>,
 }
 
 impl Reader {
     /// Prefers the earlier sources.
     pub fn new(sources: Vec<Arc<dyn Source>>, head: PartHead) -> Self {
-        Self { sources, head, limit: u64::MAX }
+        Self { sources, head, limit: u64::MAX, base: None }
+    }
+
+    /// The base at its head. If no source has that line, it is an earlier one, and reading what has been released fails.
+    pub async fn base(&mut self) -> Base {
+        if let Some(base) = self.base {
+            return base;
+        }
+        let mut latest = Entry::default();
+        'search: for source in self.sources.iter().filter(|_| self.head.bytes > 0) {
+            for window in [LAST_LINE_BYTES, WINDOW] {
+                let offset = self.head.bytes.saturating_sub(window);
+                let range = FileRange { file: LOG.to_owned(), offset, bytes: self.head.bytes - offset };
+                let Ok(mut data) = source.read(vec![range]).await else { break };
+                if let Some(entry) = Entry::last_in(&data.pop().unwrap_or_default(), offset) {
+                    latest = std::cmp::max_by_key(latest, entry, |it| it.head.bytes);
+                }
+                if latest.head.bytes == self.head.bytes {
+                    break 'search;
+                }
+            }
+        }
+        *self.base.insert(latest.state.base)
     }
 
     /// Reads a range from one source after another, until `accept` takes it.
@@ -93,9 +118,10 @@ impl Reader {
         }
     }
 
-    /// A batch of the entries after `position`, which it advances. `None` at the end.
+    /// A batch of the entries after `position`, which it advances. `None` at the end. They lack the blocks that the base drops.
     pub async fn entries(&mut self, position: &mut PartHead) -> Result<Option<Vec<Entry>>, Unreadable> {
-        let from = *position;
+        let base = self.base().await;
+        let from = if position.bytes < base.start().bytes { base.start() } else { *position };
         if from.bytes >= self.head.bytes {
             return Ok(None);
         }
@@ -103,11 +129,12 @@ impl Reader {
             let mut entries = Vec::new();
             let mut at = from;
             let mut bytes = 0;
-            while let Some(entry) =
+            while let Some(mut entry) =
                 Entry::parse(&text, at.bytes).filter(|it| it.after == at.hash && bytes < BATCH_BYTES)
             {
                 text = text.slice(entry.line.len()..);
                 at = entry.head;
+                entry.blocks.retain(|block| !base.drops(block));
                 bytes += entry.data_bytes();
                 entries.push(entry);
             }
@@ -158,17 +185,25 @@ impl Reader {
         self.read_log(offset, parse).await
     }
 
-    /// Whether `earlier` is a position in this log.
+    /// Whether `earlier` is a position in this log, and all blocks after it can still be read.
     pub async fn continues(&mut self, earlier: PartHead) -> Result<bool, Unreadable> {
+        let base = self.base().await;
+        if earlier.bytes < base.dropped_upto {
+            return Ok(false);
+        }
         if earlier.bytes == 0 || earlier.bytes >= self.head.bytes {
             return Ok(earlier.bytes == 0 || earlier.hash == self.head.hash);
+        }
+        let start = base.start();
+        if earlier.bytes <= start.bytes {
+            return Ok(earlier.hash == start.hash);
         }
         Ok(self.entry_after(earlier.bytes - 1).await?.is_some_and(|next| next.after == earlier.hash))
     }
 
     /// A position shortly before the entry that has byte `offset` of a growing file. A binary search.
     async fn seek(&mut self, file: &str, offset: u64) -> Result<PartHead, Unreadable> {
-        let mut low = PartHead::default();
+        let mut low = self.base().await.start();
         let mut high = self.head.bytes;
         while high.saturating_sub(low.bytes) > WINDOW {
             let middle = low.bytes.midpoint(high);
@@ -178,6 +213,76 @@ impl Reader {
             }
         }
         Ok(low)
+    }
+
+    /// The next block of kept lines that end after `offset`. Empty if there are none.
+    async fn kept_lines(&mut self, file: &str, offset: u64) -> Result<Vec<u8>, Unreadable> {
+        let base = self.base().await;
+        let mut position = base.kept.head();
+        while let Some(entries) = self.entries(&mut position).await? {
+            for entry in entries {
+                let is_next = |block: &&Block| {
+                    base.kept_in(block).is_some_and(|(name, end)| name == file && end > offset)
+                };
+                if let Some(block) = entry.blocks.iter().find(is_next) {
+                    let data = self.block(block).await?;
+                    let lines = data
+                        .split_inclusive(|byte| *byte == b'\n')
+                        .filter(|line| split_kept(line).0 > Some(offset));
+                    return Ok(Vec::from_iter(lines).concat());
+                }
+                if entry.state.base == base {
+                    return Ok(Vec::new());
+                }
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// As [`Self::lines`], for an offset that may be below the floor. A line after a gap says where it ends; see [`split_kept`].
+    pub async fn remaining_lines(
+        &mut self,
+        file: &str,
+        offset: u64,
+        bytes: u64,
+    ) -> Result<(Vec<u8>, bool), Unreadable> {
+        let floor = self.base().await.floor(file);
+        if offset >= floor {
+            return self.lines(file, offset, bytes).await;
+        }
+        if bytes == 0 {
+            return Ok((Vec::new(), true));
+        }
+        let kept = self.kept_lines(file, offset).await?;
+        if !kept.is_empty() {
+            return Ok((kept, true));
+        }
+
+        let (mut lines, has_more) = self.lines(file, floor, bytes).await?;
+        if let Some(first) = memchr::memchr(b'\n', &lines) {
+            lines.splice(..0, format!("{} ", floor + first as u64 + 1).into_bytes());
+        }
+        Ok((lines, has_more))
+    }
+
+    /// Visits every line of a file with the offset of its end.
+    pub async fn each_line(
+        &mut self,
+        file: &str,
+        mut visit: impl FnMut(u64, &[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let mut offset = 0;
+        loop {
+            let (lines, has_more) = self.remaining_lines(file, offset, BATCH_BYTES / 2).await?;
+            for line in lines.split_inclusive(|byte| *byte == b'\n') {
+                let (end, line) = split_kept(line);
+                offset = end.unwrap_or(offset + line.len() as u64);
+                visit(offset, line)?;
+            }
+            if !has_more {
+                return Ok(());
+            }
+        }
     }
 
     /// A JSON Lines file from `offset` to the end of a line, until that exceeds `bytes`. Also returns whether more may follow.

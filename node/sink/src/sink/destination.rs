@@ -62,7 +62,13 @@ pub(super) trait Target: Debug + Send + Sync + RefUnwindSafe {
     }
 
     /// Removes a stream's outdated page records before a time, and returns how many. `None` if this sink cannot.
-    async fn prune(&self, _stream: i64, _cutoff_ms: u64, _ca: &[u8]) -> anyhow::Result<Option<u64>> {
+    async fn prune(
+        &self,
+        _stream: i64,
+        _job: Option<&str>,
+        _cutoff_ms: u64,
+        _ca: &[u8],
+    ) -> anyhow::Result<Option<u64>> {
         Ok((self.location() == Location::Stdout).then_some(0))
     }
 

@@ -36,7 +36,7 @@ const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 pub(super) struct ExportCounts {
     out: PathBuf,
     records: u64,
-    /// Including the superseded ones, since a URL in a chain of redirects can be completed more than once.
+    /// Including those that retention has removed, and the superseded ones, since a URL in a chain of redirects can be completed more than once.
     received: u64,
     bytes: u64,
     files: usize,
@@ -178,6 +178,11 @@ pub(super) async fn download(
         "records moved between nodes during the export; run it again"
     );
     let (received, records) = files.count_records()?;
+    let (removed, cutoff_ms) = if parts.is_some() && round.past_results > 0 {
+        copies::removed(client, &request).await?
+    } else {
+        (0, 0)
+    };
     ensure!(
         job.is_some() || records > 0,
         "the cluster has no quorum, and no node that is up has records of a job `{name}`"
@@ -187,7 +192,7 @@ pub(super) async fn download(
     let mut counts = ExportCounts {
         out,
         records,
-        received,
+        received: received + removed,
         bytes: 0,
         files: files.lengths.len(),
         job,
@@ -201,13 +206,13 @@ pub(super) async fn download(
     }
     let lacks_records = counts.job.is_none() || !counts.missing.is_empty() || counts.missing_records() > 0;
     // Below cluster version 4, nothing else shows what a running job has lost, and a recrawl never ends.
-    let has_shrunk = !counts.has_ended() && files.lacks_earlier_records(name)?;
+    let has_shrunk = !counts.has_ended() && files.lacks_earlier_records(name, cutoff_ms)?;
     ensure!(
         !(lacks_records || has_shrunk) || !counts.out.join(PAGES).exists(),
         "the earlier export may be the only copy of records that this one lacks; choose another --out"
     );
     ensure!(
-        replace_originals || !files.replaces_originals(name)?,
+        replace_originals || !files.replaces_originals(name, cutoff_ms)?,
         "the earlier export is the only copy of pages that were lost and fetched again; choose another --out, or pass --replace-originals"
     );
     files.adopt_earlier(name)?;

@@ -2,12 +2,12 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead as _, BufReader},
-    path::Path,
+    io::{self, BufRead as _, BufReader, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
 };
 
 use anyhow::Context as _;
-use dolomedes_sink::{record::SkippedLink, sink::SkipLog};
+use dolomedes_sink::{part::split_kept, record::SkippedLink, sink::SkipLog};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -29,17 +29,24 @@ pub struct Evidence {
 impl Evidence {
     /// Searches one node's files of a job for the canonical `url`. `sinks` is the directory of committed offsets.
     pub fn search(sinks: &Path, out: &Path, url: &str) -> anyhow::Result<Self> {
+        Self::search_files(sinks, &[(out.join(RECORDS), 0)], url)
+    }
+
+    /// The same for the records in these files, each from an offset.
+    pub fn search_files(sinks: &Path, records: &[(PathBuf, u64)], url: &str) -> anyhow::Result<Self> {
         let mut found = Self::default();
-        each_line(&out.join(RECORDS), url, "", |line| {
-            if let Ok(Value::Object(mut record)) = serde_json::from_slice(line) {
-                record.remove("content");
-                found.add_record(record.into());
-            }
-        })?;
+        for (path, offset) in records {
+            each_line(path, *offset, url, "", |line| {
+                if let Ok(Value::Object(mut record)) = serde_json::from_slice(line) {
+                    record.remove("content");
+                    found.add_record(record.into());
+                }
+            })?;
+        }
         // An action is stored without its tokens.
         let parsed = url::Url::parse(url).ok();
         let bare = url.split('?').next().unwrap_or_default();
-        each_line(&SkipLog::path(sinks), bare, "?", |line| {
+        each_line(&SkipLog::path(sinks), 0, bare, "?", |line| {
             let skip = serde_json::from_slice::<SkippedLink<'static>>(line).ok();
             let wanted = |skip: &SkippedLink<'_>| {
                 skip.url == url
@@ -74,15 +81,23 @@ impl Evidence {
 }
 
 /// Visits the lines whose first key is `url`, with the value `start` or one that continues with a character of `or_then`. A missing file has none.
-fn each_line(path: &Path, start: &str, or_then: &str, mut visit: impl FnMut(&[u8])) -> anyhow::Result<()> {
+fn each_line(
+    path: &Path,
+    offset: u64,
+    start: &str,
+    or_then: &str,
+    mut visit: impl FnMut(&[u8]),
+) -> anyhow::Result<()> {
     let mut prefix = format!(r#"{{"url":{}"#, Value::from(start));
     prefix.pop();
     let mut read = || -> io::Result<()> {
         let (mut file, mut line) = (BufReader::with_capacity(1 << 20, File::open(path)?), Vec::new());
+        file.seek(SeekFrom::Start(offset))?;
         while file.read_until(b'\n', &mut line)? > 0 {
-            let next = line.strip_prefix(prefix.as_bytes()).and_then(|rest| rest.first());
+            let (_, json) = split_kept(&line);
+            let next = json.strip_prefix(prefix.as_bytes()).and_then(|rest| rest.first());
             if next.is_some_and(|next| *next == b'"' || or_then.as_bytes().contains(next)) {
-                visit(&line);
+                visit(json);
             }
             line.clear();
         }

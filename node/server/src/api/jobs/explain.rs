@@ -51,7 +51,11 @@ impl Explain for ExplainService {
             let search = move || {
                 let (_turn, mut found) = (turn, Evidence::default());
                 for dir in dirs {
-                    found.merge(Evidence::search(&dir.join("sinks"), &dir.join("out"), &url)?);
+                    found.merge(Evidence::search_files(
+                        &dir.join("sinks"),
+                        &dolomedes_sink::part::Disk(dir).page_files()?,
+                        &url,
+                    )?);
                 }
                 anyhow::Ok(v1::SearchNodeReply { evidence: serde_json::to_string(&found)? })
             };

@@ -32,7 +32,7 @@ pub(crate) use self::{
     store::{DIR, copy_dir, save_record, saved_record},
 };
 pub use self::{
-    read::{MAX_REPLY_BYTES, list},
+    read::{MAX_REPLY_BYTES, list, removed},
     survivors::export_survivors,
 };
 use super::Store;
@@ -125,6 +125,13 @@ impl Store {
 /// Runs until the node stops.
 pub(crate) async fn run(store: Arc<Store>) {
     let copies = Copies::new(store);
-    let work = async { tokio::join!(copies.control(), copies.verify_suspects(), copies.scrub()) };
+    let work = async {
+        tokio::join!(
+            copies.control(),
+            copies.verify_suspects(),
+            copies.scrub(),
+            copies.store.release_pruned()
+        )
+    };
     copies.jobs.stopping.run_until_cancelled(Box::pin(work)).await;
 }

@@ -78,6 +78,18 @@ pub async fn list(
     }
 }
 
+/// The number of records that retention has removed from a job, and a time that they were all older than.
+pub async fn removed(client: &Client, request: &v1::ListCopiesRequest) -> Result<(u64, u64), ClientError> {
+    let mut records = 0;
+    let mut cutoff_ms = 0;
+    for part in list(client, request).await?.iter().flatten() {
+        let base = reader(client, part).base().await;
+        records += base.removed;
+        cutoff_ms = base.cutoff_ms.max(cutoff_ms);
+    }
+    Ok((records, cutoff_ms))
+}
+
 /// The copy on one node.
 struct OnNode<C> {
     caller: C,

@@ -222,12 +222,17 @@ impl Copies {
         } else if reader.continues(head).await? {
             self.pull(&mut reader, &disk, head).await?;
         } else if record.end.is_some() || target.sequence >= head.sequence {
-            // The writer has listed its last bytes anew after a power cut. The old copy stays until the new one is whole.
+            // The writer has listed its last bytes anew after a power cut, or retention has passed this copy.
+            // The old copy stays until the new one is whole.
             let new = Disk(self.store.scratch(&disk.0).with_added_extension("new"));
             on_disk(&new, |new| Ok(crate::results::handover::remove_all(&new.0)?)).await?;
             self.pull(&mut reader, &new, v1::PartHead::default()).await?;
             let replace = move |old: &Disk| {
-                discard(&old.0, &trash)?;
+                if old.0.exists() {
+                    discard(&old.0, &trash)?;
+                } else if let Some(parent) = old.0.parent() {
+                    dolomedes_storage::private::create_dir(parent)?;
+                }
                 fs::rename(&new.0, &old.0)?;
                 Ok(dolomedes_storage::file::sync(&old.0)?)
             };

@@ -22,7 +22,7 @@ use self::{
 use super::{CommittedOffsets, Result, Sink, SinkError, offset::Offset};
 use crate::{
     part::{
-        Block, Disk, Entry, LOG, OUT,
+        Base, Block, Disk, Entry, LOG, OUT,
         log::{LOG_LENGTH, Point, SKIP_LOG, State},
     },
     record::{Envelope, Payload, read_block},
@@ -100,6 +100,18 @@ impl Checksums {
                 writer.list(&name, None, length(&writer.disk.0.join(&name))?, false)?;
             }
             writer.state.sinks.insert(offset.stem(), offset.state.committed);
+            Ok(())
+        })
+    }
+
+    /// Lists the blocks that a base needs, and then commits it.
+    pub(super) fn set_base(&self, base: Base, blocks: Vec<Block>) -> Result<()> {
+        self.commit(|writer| {
+            writer.sequence = writer.state.cut.0;
+            for block in blocks {
+                writer.push(block)?;
+            }
+            writer.state.base = base;
             Ok(())
         })
     }
@@ -217,17 +229,21 @@ impl Writer {
 
     /// The listed bytes of every file.
     fn listed(&self) -> Result<Lengths> {
-        let mut listed = Lengths::new();
+        let mut listed = self.last.state.lengths.clone();
         if self.last.head.bytes == 0 {
             return Ok(listed);
         }
         let path = self.disk.0.join(LOG);
         let failed = |source| SinkError::io("read", &path, source);
         let mut input = BufReader::new(File::open(&path).map_err(failed)?);
+        input.seek(SeekFrom::Start(self.state.base.start().bytes)).map_err(failed)?;
         let mut line = Vec::new();
         while input.read_until(b'\n', &mut line).map_err(failed)? > 0 {
             let entry = Entry::parse(&std::mem::take(&mut line).into(), 0).ok_or_else(|| damaged(&path))?;
-            listed.extend(entry.blocks.into_iter().map(|block| (block.file, block.at + block.bytes)));
+            for block in entry.blocks {
+                let bytes = listed.entry(block.file).or_default();
+                *bytes = (block.at + block.bytes).max(*bytes);
+            }
         }
         Ok(listed)
     }

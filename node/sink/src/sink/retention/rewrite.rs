@@ -4,12 +4,11 @@
 
 use std::{
     fs::{self, File},
-    io::{self, BufRead, BufReader, BufWriter, Read as _, Seek as _, SeekFrom},
+    io::{BufRead, BufReader, BufWriter},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, ensure};
-use serde::Deserialize;
 
 use crate::sink::{
     CommittedOffsets, LinesFile, OutDir, Result, Stamp,
@@ -59,43 +58,38 @@ impl Log {
         Ok(Some(Self { sink, out: out.path().to_owned(), file, committed }))
     }
 
-    pub(super) fn name(&self) -> String {
-        self.file.name.clone()
-    }
-
-    pub(super) fn len(&self) -> u64 {
-        self.file.bytes
-    }
-
-    pub(super) fn file(&self) -> anyhow::Result<File> {
+    fn file(&self) -> anyhow::Result<File> {
         File::open(self.out.join(&self.file.name)).with_context(|| format!("cannot read {}", self.file.name))
     }
 
-    /// Its first `bytes`.
-    pub(super) fn read(&self, bytes: u64) -> anyhow::Result<impl BufRead> {
-        Ok(BufReader::with_capacity(1 << 16, self.file()?.take(bytes)))
+    pub(super) fn each_line(
+        &self,
+        progress: &mut dyn FnMut(u64),
+        mut visit: impl FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let mut input = BufReader::with_capacity(1 << 16, self.file()?);
+        let mut line = Vec::new();
+        let mut number = 0;
+        while input.read_until(b'\n', &mut line)? > 0 {
+            number += 1;
+            progress(number);
+            visit(&line).with_context(|| format!("at line {number} of {}", self.file.name))?;
+            line.clear();
+        }
+        Ok(())
     }
 
-    pub(super) fn parse<'a, T: Deserialize<'a>>(&self, number: u64, line: &'a [u8]) -> anyhow::Result<T> {
-        serde_json::from_slice(line)
-            .with_context(|| format!("line {number} of {} is damaged; restore the file", self.file.name))
-    }
-
-    /// Makes a copy that has the output of `write` in place of the first `old_bytes`.
+    /// Makes a replacement from the output of `write`.
     #[expect(clippy::disallowed_methods, reason = "a temporary file with our own name")]
     pub(super) fn stage(
         &self,
-        old_bytes: u64,
         write: impl FnOnce(&mut BufWriter<File>) -> anyhow::Result<()>,
     ) -> anyhow::Result<Staged<'_>> {
         let staged = Staged { log: self, path: staged_path(&self.out, self.sink) };
         let copy = || -> anyhow::Result<()> {
-            let mut source = self.file()?;
             let mut copy = BufWriter::new(File::create(&staged.path)?);
-            copy.get_ref().set_permissions(source.metadata()?.permissions())?;
+            copy.get_ref().set_permissions(self.file()?.metadata()?.permissions())?;
             write(&mut copy)?;
-            source.seek(SeekFrom::Start(old_bytes))?;
-            io::copy(&mut source, &mut copy)?;
             Ok(copy.into_inner()?.sync_all()?)
         };
         copy().with_context(|| format!("cannot write a shorter copy of {}", self.file.name))?;
@@ -104,10 +98,6 @@ impl Log {
 }
 
 impl Staged<'_> {
-    pub(super) fn file(&self) -> io::Result<File> {
-        File::open(&self.path)
-    }
-
     /// Returns the bytes saved.
     #[expect(clippy::disallowed_methods, reason = "a file that matches its committed offset")]
     pub(super) fn commit(self, offsets: &CommittedOffsets) -> anyhow::Result<u64> {
@@ -158,5 +148,5 @@ pub(in crate::sink) fn recover(offsets: &CommittedOffsets, out: &Path) -> Result
             remove(&staged)?;
         }
     }
-    Ok(())
+    super::archive::recover(offsets, out)
 }

@@ -24,8 +24,8 @@ use super::{
 use crate::record::{Attachment, Capture, Envelope, Rendering};
 
 pub(super) const NAME: &str = "warc";
-const DIR: &str = "warc";
-const INDEX: &str = "index.cdxj";
+pub(super) const DIR: &str = "warc";
+pub(super) const INDEX: &str = "index.cdxj";
 /// Fetches are collected up to this size, to be compressed in parallel.
 const BATCH_BYTES: u64 = 4 << 20;
 
@@ -72,6 +72,7 @@ pub struct Warc {
     delivered: u64,
     /// The last record that was taken or skipped.
     handled: u64,
+    must_rotate: bool,
 }
 
 /// The file being written, and its index.
@@ -132,6 +133,7 @@ impl Warc {
             current,
             delivered: committed.seq,
             handled: committed.seq,
+            must_rotate: false,
         };
         if sink.current.is_none() {
             refuse_foreign(&sink.path(&sink.file_name(1, "warc.gz")), false)?;
@@ -139,6 +141,12 @@ impl Warc {
         }
         sink.sync(committed.seq)?;
         Ok(sink)
+    }
+
+    /// Has the next record begin a new file. Retention only shortens finished files.
+    #[doc(hidden)]
+    pub fn end_file(&mut self) {
+        self.must_rotate = self.current.as_ref().is_some_and(|it| it.warc.bytes() > 0);
     }
 
     fn file_name(&self, number: u32, extension: &str) -> String {
@@ -229,7 +237,9 @@ impl Sink for Warc {
             self.handled = seq;
             return Ok(0);
         };
-        if self.current.as_ref().is_none_or(|it| it.warc.bytes() >= self.options.rotate_bytes) {
+        if std::mem::take(&mut self.must_rotate)
+            || self.current.as_ref().is_none_or(|it| it.warc.bytes() >= self.options.rotate_bytes)
+        {
             self.rotate()?;
         }
         self.pending_bytes += fetch.bytes();

@@ -112,20 +112,20 @@ impl Files {
     }
 
     /// Whether the export that this one would replace has records of `job` that this one lacks.
-    pub(super) fn lacks_earlier_records(&self, job: &str) -> anyhow::Result<bool> {
+    pub(super) fn lacks_earlier_records(&self, job: &str, cutoff_ms: u64) -> anyhow::Result<bool> {
         let path = self.out.join(PAGES);
         if !path.exists() {
             return Ok(false);
         }
-        superseded::lacks(&self.staged(PAGES), &path, job)
+        superseded::lacks(&self.staged(PAGES), &path, job, cutoff_ms)
             .with_context(|| format!("cannot read `{}`", path.display()))
     }
 
     /// Whether this export has pages that were fetched again, in place of records in the one that it would replace.
-    pub(super) fn replaces_originals(&self, job: &str) -> anyhow::Result<bool> {
+    pub(super) fn replaces_originals(&self, job: &str, cutoff_ms: u64) -> anyhow::Result<bool> {
         Ok(self.out.join(PAGES).exists()
             && superseded::has_refetched(&self.staged(PAGES))?
-            && self.lacks_earlier_records(job)?)
+            && self.lacks_earlier_records(job, cutoff_ms)?)
     }
 
     /// Builds the WARC index and moves all files into place, durably. Returns the number of bytes without that index.

@@ -96,11 +96,12 @@ pub(super) fn remove(path: &Path) -> io::Result<(u64, u64)> {
 
 /// Whether the file `old` has a record of `job` that `new` lacks, other than a failure that may be superseded. Beyond
 /// [`MAX_COMPARED`] records, it compares a sample.
-pub(super) fn lacks(new: &Path, old: &Path, job: &str) -> io::Result<bool> {
+pub(super) fn lacks(new: &Path, old: &Path, job: &str, cutoff_ms: u64) -> io::Result<bool> {
     let (mut wanted, mut mask) = (HashSet::new(), 0);
     scan(old, |_, record, line| {
         let hash = xxhash_rust::xxh3::xxh3_64(line);
-        if record.job == Some(job) && !record.is_dead_letter() && hash & mask == 0 {
+        let is_retained = record.rank(0).1 >= cutoff_ms.cast_signed();
+        if record.job == Some(job) && is_retained && !record.is_dead_letter() && hash & mask == 0 {
             wanted.insert(hash);
         }
         if wanted.len() > MAX_COMPARED {

@@ -110,9 +110,15 @@ impl Target for Server {
         heal::run(&Session::open(self, ca).await?, truth).await
     }
 
-    async fn prune(&self, stream: i64, cutoff_ms: u64, ca: &[u8]) -> anyhow::Result<Option<u64>> {
+    async fn prune(
+        &self,
+        stream: i64,
+        job: Option<&str>,
+        cutoff_ms: u64,
+        ca: &[u8],
+    ) -> anyhow::Result<Option<u64>> {
         let session = Session::open(self, ca).await?;
-        heal::in_time(retention::prune(&session, stream, cutoff_ms)).await.map(Some)
+        heal::in_time(retention::prune(&session, stream, job, cutoff_ms)).await.map(Some)
     }
 
     fn with_table_prefix(&self, prefix: &str) -> Option<Arc<dyn Target>> {

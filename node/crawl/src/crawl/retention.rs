@@ -1,0 +1,31 @@
+//! `--keep` for an embedded crawl.
+
+use std::{convert::Infallible, future::pending};
+
+use dolomedes_options::clock::wall_ms;
+use dolomedes_sink::sink::retention::{self, Policy};
+use tokio_util::sync::CancellationToken;
+
+use crate::config::{CrawlConfig, RunConfig};
+
+/// Removes outdated history while the crawl's files are closed, and returns what to tell the user. `progress` gets a count of lines. Blocks.
+pub fn prune(config: &CrawlConfig, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Option<String>> {
+    let Some(keep) = config.run.keep else { return Ok(None) };
+    let policy = Policy { keep, is_continuous: config.run.every_ms.is_some(), now_ms: wall_ms() };
+    let pruned = retention::prune(config.sink_settings(), &config.data_dir.join("sinks"), policy, progress)?;
+    Ok(pruned.message().filter(|_| !config.output.quiet))
+}
+
+/// Interrupts a crawl that never ends, when it is time to prune.
+pub(super) async fn pause_when_due(
+    run: &RunConfig,
+    pause: &CancellationToken,
+    is_due: &mut bool,
+) -> Infallible {
+    if let Some((keep, every_ms)) = run.keep.zip(run.every_ms) {
+        tokio::time::sleep(keep.interval(every_ms)).await;
+        *is_due = true;
+        pause.cancel();
+    }
+    pending().await
+}
