@@ -32,6 +32,9 @@ pub fn extract(
     let found = rules::extract_visit(&input.page(), visit, rule_set, content, wants_metadata);
     let mut output = Output { found, ..Output::default() };
 
+    for answer in &with.answers {
+        output.built_urls.extend(answer.requests.iter().filter_map(rules::Asked::built_url));
+    }
     read_file(input, content, &mut output);
     review_items(input, &mut output);
     write_items(input, version, with, &mut output);

@@ -42,7 +42,21 @@ impl Comparison {
     }
 }
 
+/// Begins the key in the label of an errback's item, which is otherwise its position.
+const ERRBACK: char = '!';
+
 impl Missed {
+    /// Marks it as the item of a failure that has ended, so that no guard holds its `gone` line back.
+    pub fn of_errback(mut self) -> Self {
+        self.label.key.insert(0, ERRBACK);
+        self
+    }
+
+    /// See [`Self::of_errback`].
+    pub fn is_of_errback(label: &Label) -> bool {
+        label.missed_in.is_some() && label.key.starts_with(ERRBACK)
+    }
+
     /// Appends its `gone` line.
     pub fn append_to(
         &self,

@@ -151,13 +151,27 @@ pub struct Input {
     pub truncated: bool,
     /// RFC 3339.
     pub fetched_at: String,
+    /// That of its response, if there is one.
+    pub status: Option<u16>,
+    /// For an errback, the `error` of its record.
+    pub error: Option<String>,
 }
 
 impl Input {
     /// A whole document that no rule has requested, without headers or a date.
     pub fn new(url: Url, content_type: Option<ContentType>, body: Bytes) -> Self {
         let (request, headers, fetched_at) = Default::default();
-        Self { url, request, content_type, headers, body, truncated: false, fetched_at }
+        Self {
+            url,
+            request,
+            content_type,
+            headers,
+            body,
+            truncated: false,
+            fetched_at,
+            status: Some(200),
+            error: None,
+        }
     }
 
     /// The document as the engine takes it.
@@ -225,6 +239,8 @@ pub struct Output {
     pub lacks_key: bool,
     /// The title of a PDF or Office file.
     pub title: Option<String>,
+    /// The URLs that functions have built, and not found as links.
+    pub built_urls: Vec<String>,
     /// What the engine has found, but for the items, which have moved to `lines` and `held`.
     pub found: rules::Results,
 }

@@ -5,7 +5,8 @@ from ._cluster import Cluster, Job
 from ._crawl import Crawl, crawl, scrape
 from ._errors import DolomedesError, IncompleteError, IncompleteWarning
 from ._page import Page, Request
-from ._results import Document, Item, Summary, to_arrow, to_pandas
+from ._results import Document, Item, Scraped, Summary
+from ._tables import to_arrow, to_pandas
 
 __all__ = [
     "Cluster",
@@ -18,6 +19,7 @@ __all__ = [
     "Job",
     "Page",
     "Request",
+    "Scraped",
     "Summary",
     "crawl",
     "rule",

@@ -4,7 +4,6 @@ import ast
 import dataclasses
 import hashlib
 import inspect
-import sysconfig
 import textwrap
 import types
 import typing
@@ -14,11 +13,14 @@ from decimal import Decimal
 from typing import Any, TypeVar
 
 from ._page import Callback
+from ._values import LIBRARIES, Variable, digest, is_code, is_users
 
 Function = TypeVar("Function", bound=Callback)
 
 SETTINGS = "_dolomedes_rule"
-LIBRARIES = tuple({sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")})
+DECLARED = "_dolomedes_fields"
+# The modules, classes and objects in which the names of one function are looked up.
+MAX_OWNERS = 64
 TYPES: dict[Any, str] = {int: "number", float: "number", Decimal: "number", bool: "boolean", date: "date", datetime: "date"}
 
 
@@ -31,7 +33,7 @@ def rule(
 ) -> Callable[[Function], Function]:
     """Gives a callback the settings of a rule.
 
-    `fields` is a dataclass, or a dict of types, and becomes the columns of sinks. `download` names those that hold URLs of files.
+    `fields` is a dataclass, a pydantic or attrs class, or a dict of types, and becomes the columns of sinks. `download` names those that hold URLs of files.
     Further keywords are keys of a rule file, such as `match`, `expect`, `render` and `steps`.
     """
     settings = {name.replace("_", "-"): value for name, value in keys.items()}
@@ -40,8 +42,12 @@ def rule(
     if dataclasses.is_dataclass(fields):
         hints = typing.get_type_hints(fields)
         fields = {field.name: hints[field.name] for field in dataclasses.fields(fields)}
+    elif isinstance(fields, type) and hasattr(fields, "model_fields"):
+        computed = {name: field.return_type for name, field in getattr(fields, "model_computed_fields", {}).items()}
+        fields = {name: field.annotation for name, field in fields.model_fields.items()} | computed
     elif isinstance(fields, type):
         fields = typing.get_type_hints(fields)
+    declared = {name: without_none(kind) for name, kind in (fields or {}).items()}
     described = {name: describe_field(kind) for name, kind in (fields or {}).items()}
     for name in [download] if isinstance(download, str) else download:
         if name not in described:
@@ -52,9 +58,16 @@ def rule(
 
     def decorate(function: Function) -> Function:
         setattr(function, SETTINGS, settings)
+        setattr(function, DECLARED, declared)
         return function
 
     return decorate
+
+
+def without_none(kind: Any) -> Any:
+    """`int` for `int | None`."""
+    others = [argument for argument in typing.get_args(kind) if argument is not type(None)]
+    return others[0] if typing.get_origin(kind) in (typing.Union, types.UnionType) and len(others) == 1 else kind
 
 
 def describe_field(kind: Any) -> dict[str, Any]:
@@ -84,9 +97,9 @@ def looks_like_callback(candidate: object) -> bool:
     if function is None or not function.__name__.isidentifier():
         return False
     parameters = list(inspect.signature(candidate).parameters)  # type: ignore[arg-type]
-    if hasattr(candidate, SETTINGS) or parameters[:1] in (["page"], ["response"]):
+    if hasattr(candidate, SETTINGS) or parameters[:1] in (["page"], ["response"], ["failure"]):
         return True
-    return bool(parameters) and inspect.isgeneratorfunction(function)
+    return bool(parameters) and (inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function))
 
 
 def names_in(code: types.CodeType) -> set[str]:
@@ -143,6 +156,42 @@ def references(callback: Callback, function: types.FunctionType) -> Iterable[tup
     return found
 
 
+def variables_of(callbacks: Iterable[Callback]) -> list[Variable]:
+    """The data and the code that functions may use, through any of the user's functions, modules, classes and objects."""
+    found: list[Variable] = []
+    seen: set[tuple[object, int]] = set()
+    waiting = [(function_of(callback), getattr(callback, "__self__", None)) for callback in callbacks]
+    while waiting:
+        function, receiver = waiting.pop()
+        if function is None or (function, id(receiver)) in seen:
+            continue
+        seen.add((function, id(receiver)))
+        names = sorted(name for name in names_in(function.__code__) if not name.startswith("__"))
+        cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
+        variables = [Variable(name, cells.get(name, function)) for name in names]
+        if receiver is not None:
+            variables += [Variable(name, receiver) for name in names]
+        owners = {id(receiver)}
+        # The list grows by the members of what it has.
+        for variable in variables:
+            value = variable.get()
+            if other := function_of(value.fget if isinstance(value, property) else value):
+                is_method = not isinstance(variable.owner, types.FunctionType | types.CellType | types.ModuleType)
+                if is_users(other.__module__) or other.__module__ == function.__module__:
+                    waiting.append((other, getattr(value, "__self__", variable.owner if is_method else None)))
+            elif id(value) not in owners and len(owners) < MAX_OWNERS and is_users(module_of(value)):
+                owners.add(id(value))
+                variables += [Variable(name, value) for name in [*names, "__init__"]]
+        found += variables
+    return found
+
+
+def module_of(value: object) -> str:
+    if isinstance(value, types.ModuleType):
+        return value.__name__
+    return value.__module__ if isinstance(value, type) else type(value).__module__
+
+
 class Callbacks:
     """The given functions, and those that they pass on as callbacks."""
 
@@ -174,14 +223,20 @@ class Callbacks:
                 waiting.append(value)
                 if name not in helpers and looks_like_callback(value):
                     self._add(value)
+        for variable in variables_of(self.by_name.values()):
+            value = variable.get()
+            function = function_of(value)
+            is_counted = isinstance(value, str | int | float) and isinstance(variable.owner, types.FunctionType | types.CellType)
+            if function and function not in seen and is_users(function.__module__):
+                code.update((source_of(function) or "").encode())
+            elif not is_counted and not is_code(value):
+                code.update(digest(value))
         self.version = code.hexdigest()[:16]
 
     def _add(self, callback: Any) -> None:
         function = function_of(callback)
         if function is None or not function.__name__.isidentifier():
             raise TypeError(f"a callback must be a function or method with a name, and not {callback!r}")
-        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"the callback {function.__name__} is async; remove that word")
         if self.by_name.setdefault(function.__name__, callback) != callback:
             raise ValueError(f"two callbacks are named {function.__name__}; rename one")
 
@@ -195,6 +250,19 @@ class Callbacks:
             if self.by_name.get(name) == callback:
                 return name
         raise ValueError(f"{name} is not a known callback; make it a named function, and list it in callbacks=[...]")
+
+    def declared(self, rule: str | None) -> dict[str, Any]:
+        """The types of the fields of one callback, or of all. None where they disagree."""
+        fields: dict[str, Any] = {}
+        for name, callback in self.by_name.items():
+            if rule in (None, name):
+                for field, kind in getattr(callback, DECLARED, {}).items():
+                    fields[field] = kind if fields.get(field, kind) == kind else None
+        return fields
+
+    def may_find_nothing(self) -> bool:
+        expected = [getattr(callback, SETTINGS, {}).get("expect", {}).get("items") for callback in self.by_name.values()]
+        return any(isinstance(items, Mapping) and items.get("min") == 0 for items in expected)
 
     def rules(self, first: str | None, handler: str) -> list[dict[str, Any]]:
         """`first` gets the pages for which no request names a callback."""

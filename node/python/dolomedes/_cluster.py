@@ -10,12 +10,14 @@ from pathlib import Path
 from typing import Any, Unpack
 from urllib.parse import quote, urlencode, urlsplit
 
+from ._callbacks import Callbacks
 from ._errors import DolomedesError
 from ._flags import normalize
 from ._options import JobOptions
 from ._page import Callback
-from ._results import Document, Item, Summary, to_arrow, to_pandas
+from ._results import Document, Item, Summary
 from ._spider import Start, prepare
+from ._tables import to_arrow, to_pandas
 
 # How long a call is repeated while no node answers.
 PATIENCE_SECONDS = 120
@@ -95,7 +97,8 @@ class Cluster:
             # The nodes' code counts, so an edit here must not make this another job.
             normal["rules-text"] = spider.rules.partition("\n")[2]
         job = self.job(name)
-        self._call("PUT", job._path, {"seeds": spider.seeds, "options": normal})
+        job._callbacks = spider.callbacks
+        self._call("PUT", job._path, {"seeds": spider.seeds.inline, "options": normal})
         return job
 
     def job(self, name: str) -> "Job":
@@ -118,6 +121,7 @@ class Job:
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.name = name
         self._cluster = cluster
+        self._callbacks = Callbacks([])
         self._path = f"/v1/jobs/{quote(name, safe='')}"
 
     def __repr__(self) -> str:
@@ -176,12 +180,12 @@ class Job:
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items after the job's end, as a `pyarrow.Table`."""
         self.wait()
-        return to_arrow(self.current_items(rule))
+        return to_arrow(self.current_items(rule), self._callbacks.declared(rule))
 
     def to_pandas(self, rule: str | None = None) -> Any:
         """The same as a `pandas.DataFrame`."""
         self.wait()
-        return to_pandas(self.current_items(rule))
+        return to_pandas(self.current_items(rule), self._callbacks.declared(rule))
 
     def why(self, url: str) -> dict[str, Any]:
         return dict(json.loads(self._cluster._call("GET", f"{self._path}/why?{urlencode({'url': url})}")))

@@ -1,62 +1,52 @@
 """Crawls on this machine."""
 
-import io
 import json
-import marshal
+import math
 import os
-import pickle
+import re
 import shlex
 import subprocess
 import sys
 import tempfile
-import types
 import warnings
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Unpack
 
-from ._callbacks import Callbacks
+from . import _logs, _snapshot
 from ._errors import DolomedesError
 from ._flags import flags, normalize
+from ._in_process import InProcess
 from ._options import CrawlOptions
-from ._page import Callback
+from ._owner import Owner
+from ._page import Callback, Page
 from ._process import Crawler, MemoryFile, binary
-from ._results import Document, Item, Summary, to_arrow, to_pandas
-from ._spider import Spider, Start, prepare
+from ._results import Document, Item, Scraped, Summary
+from ._spider import INLINE_BYTES, Spider, Start, prepare
+from ._tables import to_arrow, to_pandas
 from ._tail import LOOP_END, ROUND_START, Tail
 from ._worker import MARKER
 
 POLL_SECONDS = 0.05
-
-
-def pickled(callbacks: Callbacks) -> bytes:
-    import cloudpickle
-
-    class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
-        def reducer_override(self, value: object) -> Any:
-            # cloudpickle drops the file name of code, without which a traceback shows no source.
-            if isinstance(value, types.CodeType):
-                return marshal.loads, (marshal.dumps(value),)
-            return super().reducer_override(value)
-
-    buffer = io.BytesIO()
-    pickle.dump([os.path.abspath(path) for path in sys.path], buffer)
-    try:
-        Pickler(buffer).dump(callbacks)
-        return buffer.getvalue()
-    except (TypeError, pickle.PicklingError) as error:
-        raise DolomedesError(
-            f"the callbacks use a value that cannot be copied to their processes ({error}); "
-            "create it inside them, or move them to a module that you import"
-        ) from error
+NO_ITEMS = {
+    "kind": "no_items",
+    "count": 1,
+    "url": "",
+    "cause": "no callback has yielded an item",
+    "remedy": 'try the selectors on the page that scrape() returns, or allow it with @rule(expect={"items": {"min": 0}})',
+    "retryable": False,
+}
 
 
 class Crawl:
     """A crawl, which runs when you iterate over it or ask for a result."""
 
-    def __init__(self, spider: Spider, options: dict[str, Any], strict: bool) -> None:
+    def __init__(self, spider: Spider, options: dict[str, Any], strict: bool, in_process: bool = False) -> None:
+        # Nothing is left to warn of if this fails.
+        self._has_started = True
+        self._snapshot = _snapshot.take(spider.callbacks) if spider.callbacks.by_name and not in_process else None
         self._has_started = False
         self._spider = spider
         self._options = options
@@ -66,6 +56,8 @@ class Crawl:
         self._first = 0
         self.out = Path(options["out"])
         """The output directory."""
+        self._owner = Owner(self.out)
+        self._on_page: Callable[[Page], None] = lambda _: None
 
     def __del__(self) -> None:
         if not self._has_started:
@@ -80,25 +72,31 @@ class Crawl:
         tail = Tail(self.out / "items.jsonl")
         is_recrawl = "refresh" in self._options or "every" in self._options
         if self._summary is not None:
+            self._owner.check()
             tail.offset = self._first
             yield from map(Item.of, tail.read())
             return
         with ExitStack() as stack:
-            crawler = self._start(stack)
-            while not crawler.has_output.wait(POLL_SECONDS) and not crawler.has_ended.is_set():
-                continue
+            self._owner.announce("fresh" in self._options)
+            crawler, handler = self._start(stack)
+            while not crawler.has_output.is_set() and not crawler.has_ended.is_set():
+                (handler.serve if handler else crawler.has_output.wait)(POLL_SECONDS)
             if crawler.has_output.is_set():
                 # A second loop over this crawl resumes it.
-                self._options.pop("fresh", None)
+                self._owner.claim(self._options.pop("fresh", False))
             tail.seek_bookmark(LOOP_END if is_recrawl else ROUND_START)
             if is_recrawl:
                 tail.save_bookmark(ROUND_START)
             self._first = tail.offset
             while crawler.has_output.is_set():
-                has_ended = crawler.has_ended.wait(POLL_SECONDS)
+                (handler.serve if handler else crawler.has_ended.wait)(POLL_SECONDS)
+                has_ended = crawler.has_ended.is_set()
                 yield from map(Item.of, tail.read())
                 if has_ended:
                     break
+        self._conclude(crawler, tail)
+
+    def _conclude(self, crawler: Crawler, tail: Tail) -> None:
         if crawler.summary is not None and crawler.summary["end"] != "stopped":
             self._summary = Summary.of(crawler.summary)
             tail.save_bookmark(LOOP_END)
@@ -107,6 +105,11 @@ class Crawl:
             raise failure or DolomedesError("the crawl was stopped; run it again to resume")
         if failure is not None:
             raise DolomedesError(f"the crawl has got no page, or its login was refused: {self._summary}")
+        expects_items = self._reports and self._spider.rules is not None and not self._spider.callbacks.may_find_nothing()
+        if expects_items and self._strict and self._summary.complete and tail.offset == 0:
+            self._summary = Summary.of({**self._summary.record, "complete": False, "shortfalls": [NO_ITEMS]})
+        if "keep" in self._options:
+            self._prune(tail)
         if "quiet" not in self._options:
             counts = self._summary.record
             verdict = "complete" if self._summary.complete else "incomplete"
@@ -114,21 +117,59 @@ class Crawl:
         if self._reports:
             self._summary.report(self._strict)
 
-    def _start(self, stack: ExitStack) -> Crawler:
-        arguments = flags(self._options)
-        files = []
+    def _input(self, stack: ExitStack) -> tuple[list[str], list[int]]:
+        """The arguments for the rules and the start, and the descriptors of their files."""
+        arguments, descriptors = [], []
         if self._spider.rules is not None:
-            files.append(stack.enter_context(closing(MemoryFile(self._spider.rules.encode()))))
-            arguments.append(f"--rules={files[-1].path}")
-        if self._spider.callbacks.by_name:
-            files.append(stack.enter_context(closing(MemoryFile(pickled(self._spider.callbacks)))))
+            rules = stack.enter_context(closing(MemoryFile(self._spider.rules.encode())))
+            arguments.append(f"--rules={rules.path}")
+            descriptors.append(rules.descriptor)
+        for flag, entries in {"seeds": self._spider.seeds, "requests": self._spider.requests}.items():
+            if entries.file:
+                entries.file.flush()
+                arguments.append(f"--{flag}=/proc/self/fd/{entries.file.fileno()}")
+                descriptors.append(entries.file.fileno())
+        return [*arguments, "--", *self._spider.seeds.inline], descriptors
+
+    def _start(self, stack: ExitStack) -> tuple[Crawler, InProcess | None]:
+        arguments, descriptors = self._input(stack)
+        options = self._options
+        handler = None
+        if self._snapshot is not None:
+            snapshot = stack.enter_context(closing(MemoryFile(self._snapshot)))
+            logs = stack.enter_context(closing(_logs.Receiver()))
+            descriptors += [snapshot.descriptor, logs.descriptor]
             # The package may be on a path that only this process knows.
             code = f"import sys; sys.path.insert(0, {str(Path(__file__).parent.parent)!r}); import dolomedes._worker as w; w.main()"
-            command = shlex.join([sys.executable, "-P", "-c", code, "--pickled", files[-1].path])
-            arguments.append(f"--handler=default=exec {command}")
-        crawler = Crawler([*arguments, "--", *self._spider.seeds], files)
-        stack.callback(crawler.stop)
-        return crawler
+            command = shlex.join([sys.executable, "-P", "-c", code, "--pickled", snapshot.path, logs.settings])
+            arguments.insert(0, f"--handler=default=exec {command}")
+        elif self._spider.callbacks.by_name:
+            handler = stack.enter_context(closing(InProcess(self._spider.callbacks, self._on_page)))
+            descriptors.append(handler.descriptor)
+            arguments.insert(0, f"--handler=default=exec {handler.command}")
+            # A call waits for the debugger, and for the body of the script's loop.
+            options = {"handler-workers": 1, "handler-timeout": "24h", **options}
+        crawler = Crawler([*flags(options), *arguments], descriptors)
+        # After the loop, nothing would answer the calls that the crawler waits for.
+        stack.callback(crawler.stop, at_once=handler is not None)
+        return crawler, handler
+
+    def _prune(self, tail: Tail) -> None:
+        """Applies `keep`, now that the loop has read all items. The kept rounds are the end of the file."""
+        with ExitStack() as stack:
+            arguments, descriptors = self._input(stack)
+            options = {name: value for name, value in self._options.items() if not name.startswith("handler")}
+            crawler = Crawler(["--prune", *flags(options), *arguments], descriptors)
+            stack.callback(crawler.stop)
+            crawler.has_ended.wait()
+        if tail.path.exists():
+            end = tail.path.stat().st_size
+            self._first = tail.line_start(end - (tail.offset - self._first))
+            for bookmark, offset in {ROUND_START: self._first, LOOP_END: end}.items():
+                tail.offset = offset
+                tail.save_bookmark(bookmark)
+        if failure := crawler.failure():
+            raise failure
 
     def wait(self) -> Summary:
         """Runs the crawl to its end, unless it has ended."""
@@ -136,6 +177,7 @@ class Crawl:
             for _ in self:
                 continue
         assert self._summary is not None
+        self._owner.check()
         return self._summary
 
     @property
@@ -176,11 +218,11 @@ class Crawl:
 
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items as a `pyarrow.Table`."""
-        return to_arrow(self.current_items(rule))
+        return to_arrow(self.current_items(rule), self._spider.callbacks.declared(rule))
 
     def to_pandas(self, rule: str | None = None) -> Any:
         """The current items as a `pandas.DataFrame`."""
-        return to_pandas(self.current_items(rule))
+        return to_pandas(self.current_items(rule), self._spider.callbacks.declared(rule))
 
 
 def configured_out(config: str) -> str | None:
@@ -200,12 +242,15 @@ def crawl(
     callbacks: Iterable[Callback] = (),
     follow_only: bool = False,
     strict: bool = False,
+    name: str | None = None,
+    in_process: bool = False,
     **options: Unpack[CrawlOptions],
 ) -> Crawl:
     """Crawls from URLs or requests, and calls `parse` on each page for which no request names another callback.
 
     With `follow_only`, only what the callbacks yield is followed. `callbacks` lists those that are not found through `parse`.
-    With `strict`, an incomplete result raises `IncompleteError`. The other keywords are the flags of `dolomedes crawl`.
+    With `strict`, an incomplete result raises `IncompleteError`. `name` is a directory that keeps this crawl apart from others.
+    With `in_process`, the callbacks run in this process, one at a time. The other keywords are the flags of `dolomedes crawl`.
     """
     if MARKER in os.environ:
         raise DolomedesError('a handler cannot start a crawl; put the call under `if __name__ == "__main__":`')
@@ -213,14 +258,28 @@ def crawl(
     if "-" in normal.get("sink", []) or "stdout" in normal.get("sink", []) or normal.get("seeds") == "-":
         raise ValueError("the standard input and output are not available here; iterate over the crawl instead")
     has_rules = "rules" in normal or "rules-text" in normal
-    spider = prepare(start, parse, callbacks, follow_only=follow_only, has_rules=has_rules)
+    if "keep" in normal and "every" in normal:
+        raise ValueError("keep rewrites the file that the loop reads, so it needs an end; use refresh=True in place of every")
+    if in_process and "handler-workers" in normal:
+        raise TypeError("in_process has no workers; remove handler_workers")
+    if name is not None:
+        if not re.fullmatch(r"[^\W_][\w.-]*", name) or "out" in normal or "data-dir" in normal:
+            raise ValueError("name takes letters, digits, dots, dashes and underscores; for paths, use out and data_dir in its place")
+        normal |= {"out": name, "data-dir": os.path.abspath(f"{name}/.dolomedes-state")}
+    seed_room = math.inf if "seeds" in normal else INLINE_BYTES
+    spider = prepare(start, parse, callbacks, follow_only=follow_only, has_rules=has_rules, seed_room=seed_room, request_room=INLINE_BYTES)
     if "config" in normal and "out" not in normal and configured_out(normal["config"]):
         raise ValueError("the options file sets `out`, from which the items are read; pass out=... too")
     normal["out"] = os.path.abspath(normal.get("out", "dolomedes-out"))
-    return Crawl(spider, normal, strict)
+    return Crawl(spider, normal, strict, in_process)
 
 
-def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptions]) -> Document:
+def stand_in(page: Page) -> dict[str, str]:
+    """The callback of a `scrape` that has none. Without an item, the crawler would warn."""
+    return {"url": page.url}
+
+
+def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptions]) -> Scraped:
     """Fetches one page after its redirects, and keeps no files. Its `content` is Markdown by default."""
     for name in ("out", "data_dir", "max_depth", "every"):
         if name in options:
@@ -228,13 +287,19 @@ def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptio
     with tempfile.TemporaryDirectory(prefix="dolomedes-") as directory:
         chosen: dict[str, Any] = {"content": "markdown", "metadata": True, "scope": "any", "no_sitemaps": True}
         chosen |= {"keep_tracking": True, "max_attempts": 2, "quiet": True, **options}
+        if parse is None and "rules" not in options and "rules_text" not in options:
+            parse = stand_in
+        chosen.setdefault("in_process", "handler_workers" not in options)
         run = crawl(url, parse, out=f"{directory}/out", data_dir=f"{directory}/data", max_depth=0, **chosen)
         run._reports = False
+        responses: list[Page] = []
+        run._on_page = responses.append
         items = list(run)
         pages = list(run.pages())
     page = max(pages, key=lambda page: int(page.record["hops"]))
     if page.error is not None:
         raise DolomedesError(": ".join([page.url, page.error, *page.record["notes"]]))
     run.summary.report(run._strict)
-    page.items.extend(items)
-    return page
+    scraped = Scraped(**{**vars(page), "items": [] if parse is stand_in else items})
+    scraped._page = responses[-1] if responses else None
+    return scraped

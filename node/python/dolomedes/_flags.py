@@ -3,12 +3,17 @@
 import difflib
 import json
 import os
+import re
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from typing import Any
 
 from ._options import KINDS
 
+FLAG = re.compile(
+    r"`dolomedes [^`]*`|(?<![^\s(`'])--(?P<flag>[a-z][a-z0-9-]*)"
+    r"(?P<value> (?:'[^']*'|(?:any|auto|always|off|prefix|[A-Z]{2,}|\d(?:[\w./:]*\w)?|\w+=\w+|[\w-]+(?:\.[\w-]+)+)\b))?"
+)
 SEPARATORS = {"NAME: VALUE": ": ", "NAME=VALUE": "=", "NAME=ADDR": "=", "[NAME=]COMMAND": "="}
 
 
@@ -60,3 +65,20 @@ def flags(options: Mapping[str, Any]) -> list[str]:
             is_switch = not KINDS[name.replace("-", "_")][0]
             written.append(f"--{name}" if is_switch else f"--{name}={member}")
     return written
+
+
+def with_keywords(message: str) -> str:
+    """Rewrites the flags in a message of the crawler, except those in a quoted command."""
+
+    def rewrite(found: re.Match[str]) -> str:
+        name = (found["flag"] or "").replace("-", "_")
+        if name not in KINDS and name != "name":
+            return found[0]
+        if name in KINDS and not KINDS[name][0]:
+            return f"{name}=True{found['value'] or ''}"
+        value = (found["value"] or "").strip(" '")
+        if not value:
+            return name
+        return f"{name}={value}" if value.isdigit() else f'{name}="{value}"'
+
+    return FLAG.sub(rewrite, message)

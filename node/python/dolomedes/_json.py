@@ -13,7 +13,23 @@ from uuid import UUID
 INTEGERS = range(-(2**63), 2**64)
 
 
+def members_of(value: Any) -> Mapping[Any, Any] | None:
+    """The fields of a dict, a dataclass, a pydantic model or an attrs object."""
+    kind = type(value)
+    if isinstance(value, Mapping):
+        return value
+    if dataclasses.is_dataclass(kind):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if hasattr(kind, "model_fields"):
+        return dict(value.model_dump(mode="json"))
+    if hasattr(kind, "__attrs_attrs__"):
+        return {field.name: getattr(value, field.name) for field in kind.__attrs_attrs__}
+    return None
+
+
 def plain(value: object) -> Any:
+    if type(value) is str:
+        return value
     if isinstance(value, enum.Enum):
         return plain(value.value)
     if value is None or isinstance(value, str | bool):
@@ -26,11 +42,9 @@ def plain(value: object) -> Any:
         if not math.isfinite(value):
             raise ValueError(f"JSON has no {value}; yield None instead")
         return value
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: plain(getattr(value, field.name)) for field in dataclasses.fields(value)}
-    if isinstance(value, Mapping):
-        members = {str(name): plain(member) for name, member in value.items()}
-        if len(members) < len(value):
+    if (fields := members_of(value)) is not None:
+        members = {str(name): plain(member) for name, member in fields.items()}
+        if len(members) < len(fields):
             raise ValueError("two keys of a dict are the same text")
         return members
     if type(value).__name__ in ("Selector", "SelectorList"):

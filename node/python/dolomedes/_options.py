@@ -97,6 +97,8 @@ class SharedOptions(TypedDict, total=False):
     """Write only the items that are new, changed or gone."""
     accept_gone: bool
     """Accept the site as it is now: write the `gone` lines that are held back, and accept the empty pages and fields that the last round has reported."""
+    keep: int | str
+    """Remove history beyond this number of rounds, such as 30, or this age, such as 90d. The current pages and items stay."""
     full: bool
     """Download every page of a recrawl, without conditional requests."""
     max_validator_age: Duration
@@ -291,6 +293,7 @@ KINDS: dict[str, tuple[str, bool]] = {
     "change_by": ("KIND", False),
     "only_changes": ("", False),
     "accept_gone": ("", False),
+    "keep": ("ROUNDS|AGE", False),
     "full": ("", False),
     "max_validator_age": ("DURATION", False),
     "shards": ("N", False),

@@ -1,6 +1,7 @@
 """What a callback gets, and the requests that it can yield."""
 
 import json
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from email.message import Message
@@ -8,10 +9,14 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urljoin
 
+from ._carried import pack
+from ._forms import button_of, fields_of
 from ._json import plain
 
 if TYPE_CHECKING:
     from parsel import Selector, SelectorList
+
+BASE_TAG = re.compile("<[bB][aA][sS][eE]")
 
 Callback = Callable[..., Any]
 Form = Mapping[str, Any] | Iterable[tuple[str, Any]]
@@ -30,16 +35,57 @@ class Request:
     json: Any = None
     body: str | bytes | None = None
     carried: Mapping[str, Any] = field(default_factory=dict)
-    """JSON values for the callback, as `page.carried` and as its keyword arguments."""
+    """JSON values, dates and Decimals for the callback, as `page.carried` and as its keyword arguments."""
     priority: int | None = None
     is_link: bool = field(default=False, repr=False)
     """Whether the URL was found on a page. A crawl with a login skips such a URL if it looks like an action."""
+    errback: Callback | str | None = None
+    """Gets the page in place of `callback` if the request fails, or has an error status."""
+    repeat: bool = False
+    """Makes the request although the same has been made, up to 100 times in a row."""
+    form_page: str | None = field(default=None, repr=False)
+    """The URL of the page whose form it submits, for the Referer and Origin headers."""
+
+    @classmethod
+    def from_response(
+        cls,
+        page: "Page",
+        callback: Callback | str | None = None,
+        *,
+        formdata: Form = (),
+        formcss: str = "form",
+        formxpath: str | None = None,
+        formname: str | None = None,
+        formid: str | None = None,
+        formnumber: int = 0,
+        clickdata: Mapping[str, str] | None = None,
+        dont_click: bool = False,
+        **request: Any,
+    ) -> "Request":
+        """Submits a form with the values that it has, and `formdata` in place of some. None leaves a field out."""
+        forms = (page.xpath(formxpath) if formxpath else page.css(formcss)).xpath("ancestor-or-self::form[1]")
+        chosen = [it.root for it in forms if formname in (None, it.attrib.get("name")) and formid in (None, it.attrib.get("id"))]
+        if formnumber >= len(chosen):
+            raise ValueError("the page has no such form; check formcss, formname or formid")
+        form = chosen[formnumber]
+        button = None if dont_click else button_of(form, clickdata or {})
+        overrides = {} if button is None else button.attrib
+
+        given = list(formdata.items() if isinstance(formdata, Mapping) else formdata)
+        replaced = {name for name, _ in given}
+        fields = [pair for pair in fields_of(form, button) if pair[0] not in replaced] + given
+        action = overrides.get("formaction") or form.get("action")
+        url = page.urljoin(action) if action else page.url
+        is_post = overrides.get("formmethod", form.get("method", "")).upper() == "POST"
+        if request.setdefault("method", "POST" if is_post else "GET").upper() == "GET":
+            url = url.partition("?")[0]
+        return cls(request.pop("url", url), callback, form=fields, form_page=page.url, **request)
 
     def is_crawlable(self) -> bool:
         return self.url.lower().startswith(("http://", "https://"))
 
-    def describe(self, name_of: Callable[[Callback | str], str]) -> dict[str, Any]:
-        """Its form in the handler protocol."""
+    def describe(self, name_of: Callable[[Callback | str], str], repeats: int = 0) -> dict[str, Any]:
+        """Its form in the handler protocol. `repeats` are those of the page that makes it."""
         if sum(part is not None for part in (self.form, self.json, self.body)) > 1:
             raise ValueError("a request can have only one of form, json and body")
         headers = {name.lower(): str(value) for name, value in self.headers.items()}
@@ -57,7 +103,10 @@ class Request:
             "body": body,
             "form": None if self.form is None else form_fields(self.form),
             "callback": None if self.callback is None else name_of(self.callback),
-            "carried": plain(self.carried) or None,
+            "carried": pack(self.carried) or None,
+            "errback": None if self.errback is None else name_of(self.errback),
+            "repeat": repeats + 1 if self.repeat else None,
+            "form_page": self.form_page,
             "priority": self.priority,
             "link": self.is_link or None,
         }
@@ -74,7 +123,7 @@ def form_fields(form: Form) -> list[tuple[str, str]]:
 
 
 class Page:
-    """A successful response. For a rendered page, the body is its DOM."""
+    """A response. For a rendered page, the body is its DOM."""
 
     def __init__(
         self,
@@ -85,6 +134,9 @@ class Page:
         headers: Iterable[tuple[str, str]] = (),
         carried: Mapping[str, Any] | None = None,
         method: str = "GET",
+        status: int | None = 200,
+        error: str | None = None,
+        repeats: int = 0,
     ) -> None:
         self.url = url
         self.body = body.encode() if isinstance(body, str) else body
@@ -96,6 +148,12 @@ class Page:
             self.headers.set_raw(name, value)
         self.carried = dict(carried or {})
         self.method = method
+        self.status = status
+        """None in an errback, if there was no response."""
+        self.error = error
+        """In an errback, the `error` of the page's record, such as `status_404` or `timeout`."""
+        self.repeats = repeats
+        """How many requests with `repeat` have led here in a row."""
 
     def __repr__(self) -> str:
         return f"<Page {self.url}>"
@@ -121,7 +179,7 @@ class Page:
 
     @cached_property
     def _base(self) -> str:
-        if "<base" not in self.text.lower():
+        if not BASE_TAG.search(self.text):
             return self.url
         return urljoin(self.url, self.xpath("//base/@href").get("").strip())
 

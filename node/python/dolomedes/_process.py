@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from typing import IO, Any
 
 from ._errors import DolomedesError
+from ._flags import with_keywords
 
 
 def binary() -> str:
@@ -42,7 +43,7 @@ class MemoryFile:
 
 
 class Crawler:
-    def __init__(self, arguments: Sequence[str], files: Sequence[MemoryFile]) -> None:
+    def __init__(self, arguments: Sequence[str], descriptors: Sequence[int]) -> None:
         self.has_output = threading.Event()
         """Set once the output files hold only committed records."""
         self.has_ended = threading.Event()
@@ -57,7 +58,7 @@ class Crawler:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=None if is_terminal else subprocess.PIPE,
-                pass_fds=[file.descriptor for file in files],
+                pass_fds=descriptors,
                 start_new_session=True,
             )
         except OSError as error:
@@ -80,17 +81,19 @@ class Crawler:
         with messages:
             for line in messages:
                 text = line.decode(errors="replace")
+                if text.startswith(("warning: ", "dolomedes: ", "error: ", "--keep ", "the last run ")):
+                    text = with_keywords(text)
                 self._last_lines.append(text)
                 try:
                     print(text, end="", file=sys.stderr, flush=True)
                 except (OSError, ValueError):  # The crawler must not block on a closed stream.
                     continue
 
-    def stop(self) -> None:
+    def stop(self, at_once: bool = False) -> None:
         """Lets it finish its requests. A further Ctrl-C ends it at once, which loses nothing either."""
         try:
             if not self.has_ended.is_set():
-                self._process.send_signal(signal.SIGINT)
+                self._process.send_signal(signal.SIGKILL if at_once else signal.SIGINT)
             self._process.wait()
         finally:
             self._process.kill()

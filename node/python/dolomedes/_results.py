@@ -1,12 +1,15 @@
-"""Items, pages and summaries, and their conversion to tables."""
+"""Items, pages and summaries."""
 
-import json
 import warnings
-from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from ._errors import IncompleteError, IncompleteWarning
+from ._errors import DolomedesError, IncompleteError, IncompleteWarning
+from ._flags import with_keywords
+from ._page import Page
+
+if TYPE_CHECKING:
+    from parsel import Selector, SelectorList
 
 
 @dataclass(frozen=True)
@@ -49,6 +52,25 @@ class Document:
         return cls(line["url"], line["status"], line["error"], line["title"], line.get("content"), line)
 
 
+class Scraped(Document):
+    """The result of `scrape`."""
+
+    _page: Page | None = None
+
+    @property
+    def page(self) -> Page:
+        """The response as a callback gets it."""
+        if self._page is None:
+            raise DolomedesError("no callback has got this page; for selectors, scrape it without rules or `match`")
+        return self._page
+
+    def css(self, query: str) -> "SelectorList[Selector]":
+        return self.page.css(query)
+
+    def xpath(self, query: str, **variables: Any) -> "SelectorList[Selector]":
+        return self.page.xpath(query, **variables)
+
+
 @dataclass(frozen=True)
 class Summary:
     """How a crawl or a job has ended."""
@@ -61,7 +83,8 @@ class Summary:
 
     @classmethod
     def of(cls, record: dict[str, Any]) -> "Summary":
-        return cls(record.get("complete") is True, record.get("shortfalls") or [], record)
+        shortfalls = [{**it, "remedy": with_keywords(it["remedy"])} for it in record.get("shortfalls") or []]
+        return cls(record.get("complete") is True, shortfalls, record)
 
     def __str__(self) -> str:
         if self.complete:
@@ -83,45 +106,3 @@ class Summary:
             raise IncompleteError(str(self))
         # Without a registry, a second crawl that ends alike warns again.
         warnings.warn_explicit(str(self), IncompleteWarning, "dolomedes", 0)
-
-
-def columns(items: Iterable[Item]) -> dict[str, list[Any]]:
-    table: dict[str, list[Any]] = {}
-    urls: list[str] = []
-    for item in items:
-        for name in item.data:
-            if name not in table:
-                table[name] = [None] * len(urls)
-        for name, values in table.items():
-            values.append(item.data.get(name))
-        urls.append(item.url)
-    url_column = "_url"
-    while url_column in table:
-        url_column += "_"
-    return {**table, url_column: urls}
-
-
-def to_arrow(items: Iterable[Item]) -> Any:
-    """A `pyarrow.Table` with a column for each field, and `_url`. A column of mixed types holds JSON text."""
-    import pyarrow
-
-    arrays = {}
-    for name, values in columns(items).items():
-        try:
-            arrays[name] = pyarrow.array(values)
-        except (pyarrow.ArrowException, OverflowError):
-            arrays[name] = pyarrow.array([None if value is None else json.dumps(value) for value in values])
-    return pyarrow.table(arrays)
-
-
-def to_pandas(items: Iterable[Item]) -> Any:
-    """The same as a `pandas.DataFrame`."""
-    import pandas
-
-    table: Mapping[str, list[Any]] = columns(items)
-    series = {}
-    for name, values in table.items():
-        # By default, a missing value turns integers into floats, which rounds large ids.
-        has_gaps = {type(value) for value in values} == {int, type(None)}
-        series[name] = pandas.array(values) if has_gaps else values
-    return pandas.DataFrame(series)

@@ -1,19 +1,49 @@
 """Turns start URLs and callbacks into seeds and a rule file."""
 
 import json
+import math
+import tempfile
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
+from typing import IO, Any
 
 from ._callbacks import Callbacks
 from ._page import Callback, Request
 
 Start = str | Request | Iterable[str | Request]
 
+# Of a crawl on this machine, so much of the seeds is on the command line, and of the requests in the rules. The rest is in files.
+INLINE_BYTES = 200 << 10
+
+
+class Entries:
+    """The seeds or the requests of a start, in memory up to `room` bytes."""
+
+    def __init__(self, room: float) -> None:
+        self.inline: list[Any] = []
+        self.file: IO[str] | None = None
+        self._room = room
+
+    def __bool__(self) -> bool:
+        return bool(self.inline or self.file)
+
+    def __del__(self) -> None:
+        if self.file:
+            self.file.close()
+
+    def add(self, entry: Any, line: str) -> None:
+        self._room -= len(line)
+        if self._room >= 0:
+            self.inline.append(entry)
+            return
+        self.file = self.file or tempfile.TemporaryFile("w", encoding="utf-8")
+        self.file.write(line + "\n")
+
 
 @dataclass
 class Spider:
-    seeds: list[str]
+    seeds: Entries
+    requests: Entries
     callbacks: Callbacks
     rules: str | None
     """The text of a rule file, unless the user has one or there are no callbacks."""
@@ -27,34 +57,49 @@ def prepare(
     follow_only: bool,
     has_rules: bool,
     handler: str = "default",
+    seed_room: float = math.inf,
+    request_room: float = math.inf,
 ) -> Spider:
-    entries = [start] if isinstance(start, str | Request) else list(start)
-    requests = [entry for entry in entries if isinstance(entry, Request)]
-    seeds = [entry for entry in entries if not isinstance(entry, Request)]
-    if not all(isinstance(seed, str) for seed in seeds):
-        raise TypeError("a crawl starts from URLs as strings, or from requests")
-    given = [parse] if parse else []
-    given += [request.callback for request in requests if callable(request.callback)]
-    found = Callbacks([*given, *callbacks])
+    named: dict[Callback | str, None] = {}
+
+    def name_of(callback: Callback | str) -> str:
+        named[callback] = None
+        return getattr(callback, "__name__", str(callback))
+
+    seeds, requests = Entries(seed_room), Entries(request_room)
+    has_plain_requests = False
+    for entry in [start] if isinstance(start, str | Request) else start:
+        if isinstance(entry, Request):
+            described = entry.describe(name_of)
+            requests.add(described, json.dumps(described))
+            has_plain_requests |= entry.callback is None
+        elif isinstance(entry, str):
+            seeds.add(entry, entry.strip())
+        else:
+            raise TypeError("a crawl starts from URLs as strings, or from requests")
+    found = Callbacks([*([parse] if parse else []), *(it for it in named if callable(it)), *callbacks])
+    for callback in named:
+        found.name_of(callback)
+
     if has_rules:
         if parse or requests or follow_only:
             raise TypeError(
                 "with a rule file, write `call`, `start` and `follow-only` there, and pass its functions as callbacks=[...]"
             )
-        return Spider(seeds, found, None)
+        return Spider(seeds, requests, found, None)
     if not found.by_name:
         if requests or follow_only:
             raise TypeError("requests and follow_only need a callback; pass parse=...")
-        return Spider(seeds, found, None)
+        return Spider(seeds, requests, found, None)
     rules = found.rules(found.name_of(parse) if parse else None, handler)
-    has_plain_pages = seeds or any(request.callback is None for request in requests)
+    has_plain_pages = seeds or has_plain_requests
     if has_plain_pages and not parse and not any("match" in rule for rule in rules):
         raise TypeError("no callback would get the start pages; pass parse=...")
     file: dict[str, Any] = {"follow-only": follow_only, "rules": rules}
-    if requests:
-        file["requests"] = [request.describe(found.name_of) for request in requests]
+    if requests.inline:
+        file["requests"] = requests.inline
     # The comment makes the items' `rules_version` follow the code.
-    return Spider(seeds, found, f"# code {found.version}\n{as_yaml(file)}\n")
+    return Spider(seeds, requests, found, f"# code {found.version}\n{as_yaml(file)}\n")
 
 
 def as_yaml(value: Any) -> str:

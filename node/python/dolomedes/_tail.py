@@ -30,6 +30,14 @@ class Tail:
                 self.offset += len(line)
                 yield json.loads(line)
 
+    def line_start(self, offset: int) -> int:
+        """The first at or after an offset."""
+        if offset <= 0:
+            return 0
+        with self.path.open("rb") as file:
+            file.seek(offset - 1)
+            return offset - 1 + len(file.readline())
+
     def _mark(self, offset: int) -> str:
         start = max(0, offset - WITNESS_BYTES)
         with self.path.open("rb") as file:

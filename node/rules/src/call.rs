@@ -25,6 +25,9 @@ pub const DEFAULT_HANDLER: &str = "default";
 /// Of the items of a rule without `fields`. Further names are not checked for drift.
 pub const MAX_COUNTED_FIELDS: usize = 200;
 
+/// Ends a function that polls a page for ever.
+const MAX_REPEAT: u32 = 100;
+const MAX_WARNINGS: usize = 16;
 /// The warning for a page that has made such a request.
 const READ_TWICE: &str = "a link with carried values is also followed without them, so its items come twice; give it a \
                               callback of its own, or follow only what callbacks yield (`follow_only`)";
@@ -62,6 +65,8 @@ pub struct Answer {
     pub items: Vec<Object>,
     /// The pages to fetch.
     pub requests: Vec<Asked>,
+    /// What the run tells the user.
+    pub warnings: Vec<String>,
 }
 
 /// A JSON object that remembers the order of its members.
@@ -113,9 +118,20 @@ pub struct Asked {
     priority: Option<u8>,
     /// Whether the URL was found on the page, and not built.
     link: bool,
+    /// The function for its failure.
+    errback: Option<String>,
+    /// From 1, it makes this another request than one with another number or other carried values.
+    repeat: u32,
+    /// The URL of the page whose form it submits.
+    form_page: Option<String>,
 }
 
 impl Asked {
+    /// `None` for a link.
+    pub fn built_url(&self) -> Option<String> {
+        (!self.link).then(|| self.url.clone())
+    }
+
     /// `handler` is that of its callback, if that is known.
     pub(super) fn plan(&self, rules: &[Rule], handler: Option<&str>) -> Result<Planned, String> {
         let mut url = Url::parse(&self.url)
@@ -148,7 +164,14 @@ impl Asked {
                 url.set_query(Some(&(kept + &fields)));
             }
         }
-        request.check_body()?;
+        request.check_size(self.form.is_some())?;
+        if let Some(page) = &self.form_page {
+            request.form_page = Url::parse(page)
+                .ok()
+                .and_then(crawlable)
+                .ok_or("a request's `form_page` is not a URL")?
+                .into();
+        }
         request.headers = self.checked_headers()?;
         if !self.carried.is_empty() {
             request.carried = Value::from(self.carried.clone()).to_string();
@@ -156,17 +179,45 @@ impl Asked {
         if request.carried.len() > MAX_CARRIED {
             return Err("the carried values are larger than 16 KiB; carry fewer or shorter ones".into());
         }
-        if let Some(function) = &self.callback {
+        if self.repeat > MAX_REPEAT {
+            return Err(format!("a request is repeated more than {MAX_REPEAT} times in a row"));
+        }
+        if self.repeat > 0 {
+            request.repeat = self.repeat;
+            request.after =
+                format!("{} {:032x}", self.repeat, xxhash_rust::xxh3::xxh3_128(request.carried.as_bytes()));
+        }
+
+        let rule_of = |function: &String| {
             let is_it =
                 |call: &Call| call.function == *function && handler.is_none_or(|it| it == call.handler);
             let rule = rules.iter().find(|rule| rule.call.as_ref().is_some_and(is_it));
-            let rule = rule.ok_or_else(|| format!("no rule calls the callback `{function}`; add one"))?;
+            rule.ok_or_else(|| format!("no rule calls the callback `{function}`; add one"))
+        };
+        if let Some(function) = &self.errback {
+            let rule = rule_of(function)?;
+            if !rule.key.is_empty() {
+                return Err(format!("the errback `{function}` cannot have a key; remove that"));
+            }
+            request.errback.clone_from(&rule.name);
+        }
+        if let Some(function) = &self.callback {
+            let rule = rule_of(function)?;
             // Otherwise a link to the same URL would be fetched too.
             if rule.is_named || !request.is_plain() {
                 request.rules.push(rule.name.clone());
             }
         }
         Ok(Planned { url, priority: self.priority, request, is_link: self.link })
+    }
+
+    /// The same for a first request.
+    pub(super) fn plan_start(&self, rules: &[Rule]) -> Result<Planned, String> {
+        let planned = self.plan(rules, None)?;
+        if !planned.url.username().is_empty() || planned.url.password().is_some() {
+            return Err("a rule file is no place for a login; use `basic-auth` in the middleware".into());
+        }
+        Ok(planned)
     }
 
     fn checked_headers(&self) -> Result<BTreeMap<String, String>, String> {
@@ -208,6 +259,12 @@ impl RuleSet {
         calls
     }
 
+    /// Reads a further entry of `requests`, as JSON.
+    #[doc(hidden)]
+    pub fn first_request(&self, json: &str) -> Result<Planned, String> {
+        serde_json::from_str::<Asked>(json).map_err(|error| error.to_string())?.plan_start(&self.rules)
+    }
+
     /// Fails if a request of the answer cannot be made.
     #[doc(hidden)]
     pub fn check_answer(&self, call: &Call, answer: &Answer) -> Result<(), String> {
@@ -239,6 +296,9 @@ impl<'a> Evaluator<'a> {
         let answer = answer.ok_or("its `call` works only in crawls, jobs, `extract` and `rules try`")?;
         // A function may read anything, so the same body can give other results.
         self.document.depends_on_headers.set(true);
+        for warning in answer.warnings.iter().take(MAX_WARNINGS) {
+            self.document.warn(warning);
+        }
         for asked in &answer.requests {
             let planned = asked.plan(&set.rules, Some(&call.handler))?;
             if !set.follow_only && runs_twice(set, &planned) {

@@ -42,6 +42,12 @@ pub(super) struct CrawlArgs {
     /// End when standard input closes, and print an empty line when the output is open
     #[arg(long, hide = true)]
     parent: bool,
+    /// Further entries of the rules' `requests`, as JSON Lines
+    #[arg(long, hide = true, requires = "parent")]
+    requests: Option<PathBuf>,
+    /// Only apply --keep, which a run with --parent leaves until its files have been read
+    #[arg(long, hide = true, requires = "parent")]
+    prune: bool,
 }
 
 /// A remedy may add a switch that the command already has.
@@ -52,7 +58,18 @@ pub(super) fn allow_repeated_switch(arg: clap::Arg) -> clap::Arg {
 
 /// Runs the command.
 pub(super) fn run(
-    CrawlArgs { mut options, name, save, reextract, strict, http, handlers, parent }: CrawlArgs,
+    CrawlArgs {
+        mut options,
+        name,
+        save,
+        reextract,
+        strict,
+        http,
+        handlers,
+        parent,
+        requests,
+        prune: only_prunes,
+    }: CrawlArgs,
 ) -> anyhow::Result<Exit> {
     if parent {
         parent::exit_with_parent();
@@ -63,12 +80,16 @@ pub(super) fn run(
         options.out = Some(name.out());
         options.data_dir = Some(name.data_dir());
     }
-    let mut config = config::resolve::resolve(options).map_err(Usage)?;
+    let mut config = config::resolve::resolve_with_requests(options, requests).map_err(Usage)?;
+    if only_prunes {
+        return prune(&config).map(|()| Exit::Done);
+    }
     if reextract {
         read_from_archive(&mut config).map_err(Usage)?;
     }
     let save = save.map(|path| Save::new(path, &config)).transpose()?;
-    let retention = (config.run.keep.is_some() && config.run.every_ms.is_none()).then(|| config.clone());
+    let retention =
+        (config.run.keep.is_some() && config.run.every_ms.is_none() && !parent).then(|| config.clone());
     identity::confirm_joining(&config)?;
 
     let json = config.output.json;
@@ -90,17 +111,17 @@ pub(super) fn run(
         print(&summary, json, stdout_is_sink)?;
         saved?;
         if let Some(config) = retention {
-            prune(&config, &ended)?;
+            if ended.exit(false) == Exit::Done {
+                prune(&config)?;
+            } else {
+                notice!("--keep removed nothing, because the crawl has stopped or failed");
+            }
         }
         Ok(ended.exit(strict))
     })
 }
 
-fn prune(config: &CrawlConfig, ended: &running::Ended) -> anyhow::Result<()> {
-    if ended.exit(false) != Exit::Done {
-        notice!("--keep removed nothing, because the crawl has stopped or failed");
-        return Ok(());
-    }
+fn prune(config: &CrawlConfig) -> anyhow::Result<()> {
     let pruned = dolomedes_crawl::crawl::prune(config, &mut super::progress::counter("lines read"));
     if let Some(message) = pruned.context("the crawl has ended, but --keep has failed")? {
         notice!("{message}");

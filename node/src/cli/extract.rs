@@ -199,6 +199,8 @@ impl Run {
             encoding.apply(&mut headers, &body);
         }
         let input = Input {
+            status: Some(capture.status),
+            error: None,
             url: url.clone(),
             request: request.map(|request| request.to_request()).unwrap_or_default().into(),
             content_type: ContentType::of(&headers),

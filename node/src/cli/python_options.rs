@@ -18,7 +18,8 @@ Duration = str | timedelta | Literal[0]
 Path = str | PathLike[str]
 "#;
 /// The package sets these itself, takes them in another form, or cannot use them.
-const OWN: [&str; 8] = ["name", "keep", "help", "json", "parent", "strict", "log_format", "urls"];
+const OWN: [&str; 9] =
+    ["name", "requests", "prune", "help", "json", "parent", "strict", "log_format", "urls"];
 
 fn annotation(arg: &Arg) -> String {
     if !arg.get_action().takes_values() {
@@ -30,7 +31,7 @@ fn annotation(arg: &Arg) -> String {
     let single = match name {
         "DURATION" => "Duration".into(),
         "N" | "CODE" => "int".into(),
-        "SIZE" => "int | str".into(),
+        "SIZE" | "ROUNDS|AGE" => "int | str".into(),
         "DIR" | "FILE" | "PEM" | "PATH" => "Path".into(),
         "YAML" => "str | Mapping[str, Any]".into(),
         _ if choices.is_empty() => "str".into(),

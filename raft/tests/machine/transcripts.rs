@@ -14,7 +14,7 @@ use dolomedes_raft::command::{
     filtered_put::FilteredPut,
     item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim},
     placement::{RestorePart, SetPlacement},
-    reconcile::Step,
+    reconcile::{PageEdit, PageEdits, Step},
     redrive::RedriveFrom,
     requeue::RequeueTail,
     rounds::{Adopt, Adopted, CompleteVisits, Recurring, Schedule, SetRounds, Visit},
@@ -134,6 +134,7 @@ fn visit(sequence: u64, hints: &str) -> Visit {
         last: hint(hints, "last").is_some(),
         has_links: hint(hints, "links").is_some(),
         unchanged_since: None,
+        waits_for_put: hint(hints, "waits").is_some(),
         is_detour: false,
         inventory: None,
         shortfalls: Vec::new(),
@@ -406,6 +407,13 @@ impl Scenario {
                         })
                     }
                     "finish" => Step::Finish(words.number()),
+                    "sweep" => Step::Sweep(words.number()),
+                    "rest" => {
+                        let page = u128::from(words.number::<u64>()).into();
+                        Step::EditPages(PageEdits {
+                            edits: vec![PageEdit { page, rests: words.number(), ..PageEdit::default() }],
+                        })
+                    }
                     _ => Step::Enable(()),
                 };
                 step.to_command(queue)

@@ -169,5 +169,6 @@ def spider(name, base):
 
 
 if __name__ == "__main__":
-    for item in dolomedes.crawl(**spider(*sys.argv[1:]), delay=0, retry_delay="50ms", allow_net=["127.0.0.0/8"], strict=True):
+    options = {"delay": 0, "retry_delay": "50ms", "allow_net": ["127.0.0.0/8"], "refresh": "--refresh" in sys.argv}
+    for item in dolomedes.crawl(**spider(*sys.argv[1:3]), **options, strict=True):
         print(json.dumps(item.data))

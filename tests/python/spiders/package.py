@@ -237,9 +237,9 @@ def test_scrape_follows_redirects_and_names_a_failure():
     [
         ({"dely": 0}, TypeError, "did you mean delay"),
         ({"delay": 2}, TypeError, "delay='2s'"),
-        ({"concurrency": 0}, DolomedesError, "--concurrency must be"),
+        ({"concurrency": 0}, DolomedesError, "^concurrency must be"),
         ({"parse": lambda page: None}, TypeError, "with a name"),
-        ({"rules_text": "rules: [{name: a, call: shop.parse}]"}, DolomedesError, "--handler shop=COMMAND"),
+        ({"rules_text": "rules: [{name: a, call: shop.parse}]"}, DolomedesError, 'handler="shop=COMMAND"'),
         ({"rules_text": "rules: [{name: a, call: system}]", "callbacks": [lamp]}, DolomedesError, "no function `system`, only: lamp"),
         ({"rules_text": "rules: [{name: a, call: a}]", "handler": "exit 1"}, DolomedesError, "does not start"),
     ],

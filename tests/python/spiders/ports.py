@@ -82,9 +82,9 @@ def test_a_port_gives_the_items_of_scrapy_through_kills(name, python):
     kills = 20 if WHEEL or name == "catalog" else 0
     step = max(1, sites.requests // (kills + 5))
 
-    def start():
+    def start(*flags):
         with open(directory / "printed", "w") as printed, open(directory / "log", "w") as log:
-            script = subprocess.Popen([python[0], "ported.py", name, sites.url], cwd=directory, env=python[1], stdout=printed, stderr=log)
+            script = subprocess.Popen([python[0], "ported.py", name, sites.url, *flags], cwd=directory, env=python[1], stdout=printed, stderr=log)
         cleanup.callback(script.kill)
         return script
 
@@ -115,6 +115,8 @@ def test_a_port_gives_the_items_of_scrapy_through_kills(name, python):
     code = script.wait()
     log = (directory / "log").read_text()
     assert code == 0 and (kills or "warning" not in log), log
+    assert comparable((directory / "printed").read_text(), directory / "dolomedes-out") == expected
+    assert start("--refresh").wait() == 0, (directory / "log").read_text()
     assert comparable((directory / "printed").read_text(), directory / "dolomedes-out") == expected
 
 

@@ -83,6 +83,8 @@ pub struct ExtractConfig {
     pub rules: Option<String>,
     /// The file to reload them from.
     pub rules_file: Option<PathBuf>,
+    /// Further entries of their `requests`, as JSON Lines.
+    pub requests_file: Option<PathBuf>,
     /// The content to add to records.
     pub content: Option<Content>,
     /// Whether to add metadata to records.

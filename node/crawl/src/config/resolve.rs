@@ -33,12 +33,20 @@ pub const VALIDATOR: Validator = Validator {
 
 /// Merges the flags with the options file, if any, and resolves the result.
 pub fn resolve(flags: CrawlOptions) -> anyhow::Result<CrawlConfig> {
-    let Some(path) = flags.config.clone() else { return crawl(flags) };
-    let (file, document) = file::load(&path)?;
-    crawl(flags.or_else_from(file)).map_err(|error| document.locate(error, &path, &VALIDATOR))
+    resolve_with_requests(flags, None)
 }
 
-fn crawl(mut options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
+/// The same with an [`ExtractConfig::requests_file`].
+pub fn resolve_with_requests(
+    flags: CrawlOptions,
+    requests_file: Option<PathBuf>,
+) -> anyhow::Result<CrawlConfig> {
+    let Some(path) = flags.config.clone() else { return crawl(flags, requests_file) };
+    let (file, document) = file::load(&path)?;
+    crawl(flags.or_else_from(file), requests_file).map_err(|error| document.locate(error, &path, &VALIDATOR))
+}
+
+fn crawl(mut options: CrawlOptions, requests_file: Option<PathBuf>) -> anyhow::Result<CrawlConfig> {
     let seeds = if options.urls.is_empty() { Vec::new() } else { seeds(&options.urls)? };
     let out = absolute(options.out.as_deref().unwrap_or(Path::new("dolomedes-out")))?;
     let data_dir = absolute(options.data_dir.as_deref().unwrap_or(Path::new("dolomedes-data")))?;
@@ -73,9 +81,10 @@ fn crawl(mut options: CrawlOptions) -> anyhow::Result<CrawlConfig> {
     }
     let mut config = job(seeds, &options.job, data_dir, out)?;
     config.render.pool = super::browsers(&options.browser)?;
-    if options.seeds.is_none() {
+    if options.seeds.is_none() && requests_file.is_none() {
         require_start(&config)?;
     }
+    config.extract.requests_file = requests_file;
     Ok(CrawlConfig {
         fresh: options.fresh,
         retry_failed: options.retry_failed,
@@ -157,6 +166,7 @@ pub fn job(
 fn extraction(options: &JobOptions, version: Option<RuleVersion>) -> ExtractConfig {
     let format = options.content.or(options.main_content.then_some(ContentFormat::Text));
     ExtractConfig {
+        requests_file: None,
         rules: version.map(|version| version.text),
         rules_file: options.rules.clone(),
         metadata: options.metadata,

@@ -207,6 +207,10 @@ pub(crate) async fn open(
     rules.reports_lastmod = rules.has_rounds && frontier.has_account();
     if let Some(version) = version {
         rules.is_reconciled = recrawl::enable_reconciliation(frontier, queue).await?;
+        let is_upgraded =
+            rules.is_reconciled && frontier.has_version(dolomedes_raft::command::rounds::WALKS_SINCE);
+        rules.walks = is_upgraded && version.rules.follow_only() && config.run.every_ms.is_none();
+        rules.has_large_payloads = is_upgraded;
         rules.set_starts(version.rules.start_on(today).flatten());
         if (config.run.accept_gone || outputs.has_new_table) && !in_cluster {
             frontier.submit(Step::Request(()).to_command(queue)).await?;
@@ -245,6 +249,9 @@ pub(crate) async fn open(
     enqueue(frontier, queue, seeds, |known| rules.known.insert(known)).await?;
     if let Some(version) = version {
         super::start::add(frontier, queue, &rules, &version.rules, today).await?;
+        if let Some(path) = &config.extract.requests_file {
+            super::start::add_file(frontier, queue, &rules, &version.rules, path, watch).await?;
+        }
     }
 
     frontier.end_seeding().await?;

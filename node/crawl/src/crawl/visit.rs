@@ -1,6 +1,7 @@
 //! Runs the [stages](crate::stages) for one URL of a crawl.
 
 mod commit;
+mod errback;
 mod evidence;
 mod judge;
 mod read;

@@ -5,7 +5,7 @@ use dolomedes_raft::{command::NewMessage, machine::limits::TOP_PRIORITY};
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
-use super::rules::{MAX_PAYLOAD_BYTES, Source, skip_reason};
+use super::rules::{Source, skip_reason};
 use crate::model::task::{MAX_HOPS, RESPELLED, Task, TaskKind};
 
 /// How often one chain may request the same URL.
@@ -107,10 +107,10 @@ pub(crate) fn next_hop(
         return Ok((url, Hop::TooMany));
     }
     let task = Task { url: url.to_string(), via, ..from.clone() };
-    let mut message = source.message_with(&url, written.as_ref(), &task, &request, key);
-    if message.payload.len() > MAX_PAYLOAD_BYTES {
+    let Some(mut message) = rules.fit(source.message_with(&url, written.as_ref(), &task, &request, key))
+    else {
         return Ok((url, Hop::Skipped(SkipReason::TooLong)));
-    }
+    };
     // An item waits for its file, and a session for the request that shows the result of its POST.
     if request.download.is_some() || !request.after.is_empty() {
         message.priority = TOP_PRIORITY;

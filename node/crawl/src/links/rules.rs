@@ -3,6 +3,8 @@
 mod built;
 mod source;
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use dolomedes_document::{
     trap::{Detector, TrapRules},
     url::{
@@ -14,7 +16,10 @@ use dolomedes_document::{
     },
 };
 use dolomedes_options::host_pattern;
-use dolomedes_raft::{command::NewMessage, machine::limits::PAYLOAD_BYTES};
+use dolomedes_raft::{
+    command::{NewMessage, rounds::Recurring},
+    machine::limits::{LARGE_PAYLOAD_BYTES, PAYLOAD_BYTES},
+};
 use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
@@ -44,7 +49,7 @@ const FOREIGN_BYTES: usize = 1 << 20;
 const LOGGED_BYTES: usize = 8 << 20;
 const CONFIRMED_BYTES: usize = 4 << 20;
 /// Leaves room for what the frontier adds.
-pub(crate) const MAX_PAYLOAD_BYTES: usize = PAYLOAD_BYTES - (1 << 10);
+const PAYLOAD_MARGIN: usize = 1 << 10;
 
 /// A job's compiled link rules and their caches.
 #[derive(Debug)]
@@ -90,6 +95,12 @@ pub(crate) struct LinkRules {
     pub has_rounds: bool,
     /// Whether visits have inventories, which needs rules and cluster version 4.
     pub is_reconciled: bool,
+    /// Whether a refresh goes from link to link as the first round does, because a page may depend on the requests before it.
+    pub walks: bool,
+    /// The round whose links `known` has, if it does.
+    walked_round: AtomicU64,
+    /// Whether the frontier takes the payload of a large form.
+    pub has_large_payloads: bool,
     /// The fingerprints of the rules' `start` in this run.
     starts: std::sync::RwLock<std::collections::HashSet<u128>>,
     /// Whether a sitemap's `lastmod` makes a URL due.
@@ -183,6 +194,9 @@ impl LinkRules {
             confirmed: KnownCache::with_bytes(CONFIRMED_BYTES),
             has_rounds: false,
             is_reconciled: false,
+            walks: false,
+            walked_round: AtomicU64::new(0),
+            has_large_payloads: false,
             starts: Default::default(),
             uses_lastmod: config.run.every_max_ms.is_some(),
             reports_lastmod: false,
@@ -236,6 +250,30 @@ impl LinkRules {
     pub(crate) fn set_starts(&self, requests: impl Iterator<Item = dolomedes_rules::Planned>) {
         let starts = requests.filter_map(|planned| self.start(&planned).ok()?.fingerprint).collect();
         *self.starts.write().unwrap_or_else(std::sync::PoisonError::into_inner) = starts;
+    }
+
+    pub(crate) fn add_starts(&self, messages: &[NewMessage]) {
+        self.starts
+            .write()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .extend(messages.iter().filter_map(|it| it.fingerprint));
+    }
+
+    /// In a walk, the frontier must hear of each link once in every round.
+    pub(crate) fn enter_round(&self, round: u64) {
+        if self.walks && self.walked_round.fetch_max(round, Ordering::Relaxed) < round {
+            self.known.clear();
+        }
+    }
+
+    /// `None` if the frontier cannot hold the message.
+    pub(crate) fn fit(&self, message: NewMessage) -> Option<NewMessage> {
+        let bytes = message.payload.len() + PAYLOAD_MARGIN;
+        if bytes <= PAYLOAD_BYTES {
+            return Some(message);
+        }
+        let payload = Recurring { is_large: true, ..Recurring::wrap(&message.payload) }.to_payload();
+        (self.has_large_payloads && bytes <= LARGE_PAYLOAD_BYTES).then_some(NewMessage { payload, ..message })
     }
 
     /// Whether the crawl of the host of `work` starts at its front page.

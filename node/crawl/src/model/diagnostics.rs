@@ -142,7 +142,9 @@ impl Diagnostics {
 
     /// Whether the page may have items or links that the visit has not seen.
     pub(crate) fn hide_content(&self) -> bool {
-        self.losses().any(|(kind, _)| !matches!(kind, Kind::Field | Kind::Download | Kind::Encoding))
+        self.losses().any(|(kind, _)| {
+            !matches!(kind, Kind::Field | Kind::Download | Kind::Encoding | Kind::OutOfScope)
+        })
     }
 
     /// The first loss of each kind, and the omissions.

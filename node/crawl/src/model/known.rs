@@ -63,6 +63,12 @@ impl KnownCache {
         fingerprint != EMPTY && self.shard(fingerprint).touch(fingerprint)
     }
 
+    pub(crate) fn clear(&self) {
+        for shard in 0..SHARDS {
+            *self.shard(shard as u128) = Shard::new(MIN_SETS);
+        }
+    }
+
     /// Adds a fingerprint that the frontier has accepted or reported as a duplicate.
     pub(crate) fn insert(&self, fingerprint: u128) {
         let mut shard = self.shard(fingerprint);

@@ -88,6 +88,9 @@ pub(crate) struct Memory {
     /// Whether a temporary redirect has ever taken the place of its body.
     #[prost(bool, tag = "11")]
     pub had_body: bool,
+    /// The items that its errback has given in the last visit.
+    #[prost(message, optional, tag = "12")]
+    pub errback_items: Option<Digests>,
 }
 
 /// What a page of a listing should look like.

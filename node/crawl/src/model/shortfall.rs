@@ -25,6 +25,8 @@ pub(crate) enum Kind {
     Page(ErrorCode),
     /// A limit has dropped links.
     Links,
+    /// The scope has refused a request that a function has built.
+    OutOfScope,
     /// A sitemap is unreadable, in whole or in part.
     Sitemap,
     /// The browser's page may lack content.
@@ -86,6 +88,7 @@ impl Kind {
             Self::Page(ErrorCode::Body(_)) => "body_damaged",
             Self::Page(code) => return code.text(),
             Self::Links => "links_dropped",
+            Self::OutOfScope => "request_out_of_scope",
             Self::Sitemap => "sitemap_unreadable",
             Self::Rendering => "render_incomplete",
             Self::Extraction => "extraction",
@@ -119,6 +122,7 @@ impl Kind {
         match self {
             Self::Page(code) => describe(code).1,
             Self::Links => "add the missing URLs or the site's sitemap as seeds",
+            Self::OutOfScope => "start over with --scope any --fresh (or --exclude it)",
             Self::Sitemap => "have the site repair it (a new crawl can use seeds and --no-sitemaps)",
             Self::Rendering => "inspect it with `dolomedes fetch --render always`",
             Self::Extraction => "inspect it with `dolomedes fetch --body` (or --exclude it)",

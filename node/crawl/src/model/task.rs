@@ -96,7 +96,7 @@ impl Details {
         if request.download.is_none() && request.encoded_len() > MAX_PLAIN_REQUEST {
             let mut packed = Vec::new();
             // Reading from memory cannot fail.
-            let _ = DeflateEncoder::new(&request.encode_to_vec()[..], Compression::best())
+            let _ = DeflateEncoder::new(&request.encode_to_vec()[..], Compression::default())
                 .read_to_end(&mut packed);
             details.packed = Some(packed);
         } else if !request.is_plain() {

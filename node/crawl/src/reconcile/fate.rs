@@ -103,6 +103,7 @@ impl Judge<'_> {
                 _ if was_retried || census.unkeyed.binary_search(&short(entry.key)).is_ok() => {
                     Fate::Settled(Some(Edit::Delete(())))
                 }
+                _ if label.is_some_and(dolomedes_items::Missed::is_of_errback) => Fate::Gone,
                 // It only lacked its key, or the user has removed its rule.
                 _ if rule.is_none_or(|rule| !rule.key.is_empty()) => Fate::Gone,
                 // The item may have come back before that failure.

@@ -112,7 +112,7 @@ pub(super) async fn answers(rules: &RuleSet, page: &Input) -> Result<Vec<Answer>
             traceback: None,
         };
         let reply = async { find(&call.handler)?.1.call(&call.function, page).await }.await;
-        let Reply { items, requests, error, traceback } =
+        let Reply { items, requests, mut warnings, error, traceback } =
             reply.map_err(|error| failure(true, &error.to_string()))?;
         if let Some(error) = error {
             // The end names the place.
@@ -121,7 +121,10 @@ pub(super) async fn answers(rules: &RuleSet, page: &Input) -> Result<Vec<Answer>
             };
             return Err(CallFailure { traceback: traceback.map(end), ..failure(false, &error) });
         }
-        let answer = Answer { rule: rule.to_owned(), items, requests };
+        for warning in &mut warnings {
+            warning.truncate(warning.floor_char_boundary(MAX_ERROR_BYTES));
+        }
+        let answer = Answer { rule: rule.to_owned(), items, requests, warnings };
         rules.check_answer(call, &answer).map_err(|cause| failure(false, &cause))?;
         answers.push(answer);
     }
@@ -149,6 +152,7 @@ impl Handler {
             Ok(Err(error @ (WorkerError::TooLarge | WorkerError::Invalid(_)))) => Ok(Reply {
                 items: Vec::new(),
                 requests: Vec::new(),
+                warnings: Vec::new(),
                 error: Some(error.to_string()),
                 traceback: None,
             }),

@@ -38,6 +38,8 @@ pub(super) struct Reply {
     pub items: Vec<Object>,
     #[serde(default)]
     pub requests: Vec<Asked>,
+    #[serde(default)]
+    pub warnings: Vec<String>,
     pub error: Option<String>,
     pub traceback: Option<String>,
 }
@@ -133,6 +135,9 @@ fn describe(function: &str, page: &Input) -> String {
         "url": page.url.as_str(),
         "method": page.request.method_name(),
         "headers": headers,
+        "status": page.status,
+        "error": page.error,
+        "repeat": page.request.repeat,
         "carried": page.request.carried(),
         "is_text": text.is_some(),
         "text": text.filter(|text| text.as_bytes() != page.body),

@@ -37,11 +37,7 @@ pub(super) fn requests(list: &[Yaml], rules: &[Rule]) -> Result<Vec<Planned>> {
     for yaml in list {
         let asked: Asked =
             serde_json::from_value(yaml.json()).map_err(|error| yaml.error(error.to_string()))?;
-        let planned = asked.plan(rules, None).map_err(|cause| yaml.error(cause))?;
-        if !planned.url.username().is_empty() || planned.url.password().is_some() {
-            return Err(yaml.error("a rule file is no place for a login; use `basic-auth` in the middleware"));
-        }
-        requests.push(planned);
+        requests.push(asked.plan_start(rules).map_err(|cause| yaml.error(cause))?);
     }
     Ok(requests)
 }

@@ -20,7 +20,7 @@ use crate::{Data, secrets};
 /// The limits keep a request within a frontier message.
 pub(super) const MAX_BODY: usize = 32 << 10;
 /// Of a submitted form, whose hidden state is compressed there.
-pub(super) const MAX_FORM_BODY: usize = 1 << 20;
+pub(super) const MAX_FORM_BODY: usize = 2 << 20;
 pub(super) const MAX_CARRIED: usize = 16 << 10;
 pub(super) const MAX_HEADERS: usize = 4 << 10;
 
@@ -64,6 +64,12 @@ pub struct Request {
     /// Whether `body` is sent as `multipart/form-data`.
     #[prost(bool, tag = "12")]
     pub is_multipart: bool,
+    /// How many requests in a row a function has asked to repeat, including this one.
+    #[prost(uint32, tag = "13")]
+    pub repeat: u32,
+    /// The rule that gets its failure, or empty.
+    #[prost(string, tag = "14")]
+    pub errback: String,
 }
 
 /// A request before its redirects.
@@ -167,11 +173,15 @@ impl Request {
     }
 
     pub(super) fn check_body(&self) -> Result<(), &'static str> {
+        self.check_size(!self.form_page.is_empty())
+    }
+
+    pub(super) fn check_size(&self, is_form: bool) -> Result<(), &'static str> {
         let bytes = self.body.as_ref().map_or(0, String::len);
-        if self.form_page.is_empty() && bytes > MAX_BODY {
+        if !is_form && bytes > MAX_BODY {
             return Err("the request's body is larger than 32 KiB");
         }
-        if bytes > MAX_FORM_BODY { Err("the form's data is larger than 1 MiB") } else { Ok(()) }
+        if bytes > MAX_FORM_BODY { Err("the form's data is larger than 2 MiB") } else { Ok(()) }
     }
 
     /// The method's name.

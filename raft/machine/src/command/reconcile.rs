@@ -29,7 +29,7 @@ pub struct Reconcile {
     #[prost(uint64, tag = "1")]
     pub queue: QueueId,
     /// What to do.
-    #[prost(oneof = "Step", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Step", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub step: Option<Step>,
 }
 
@@ -63,6 +63,9 @@ pub enum Step {
     /// Ends the lease of this worker.
     #[prost(uint64, tag = "10")]
     Release(u64),
+    /// Makes the messages ready that this round has deferred, and that nothing has put since. Only after [`Status::has_deferred`].
+    #[prost(uint64, tag = "11")]
+    Sweep(u64),
 }
 
 impl Step {
@@ -200,6 +203,9 @@ pub struct Status {
     /// The messages that it has ended in all rounds. `None` from an older node.
     #[prost(uint64, optional, tag = "10")]
     pub results: Option<u64>,
+    /// Whether its round still needs [`Step::Sweep`].
+    #[prost(bool, tag = "11")]
+    pub has_deferred: bool,
 }
 
 /// A message that has ended at least once, or is dependent.

@@ -16,6 +16,8 @@ use crate::codec::{decode_entry, encode_entry};
 
 /// The cluster version that introduced rounds.
 pub const SINCE: u32 = 3;
+/// The one that introduced [`Visit::waits_for_put`] and [`Recurring::is_large`].
+pub const WALKS_SINCE: u32 = 5;
 /// The first byte of a [`Recurring`] payload.
 const MARKER: u8 = 3;
 
@@ -103,6 +105,9 @@ pub struct Recurring {
     /// See `modified_ms`. Only from cluster version [`super::reconcile::SINCE`].
     #[prost(bool, tag = "19")]
     pub reports_modified: bool,
+    /// The payload may exceed the usual limit. Only from cluster version [`WALKS_SINCE`].
+    #[prost(bool, tag = "20")]
+    pub is_large: bool,
 }
 
 impl Recurring {
@@ -246,6 +251,10 @@ pub struct Visit {
     /// in its round repeats it.
     #[prost(uint64, optional, tag = "15")]
     pub unchanged_since: Option<u64>,
+    /// A refresh without a schedule defers the message until it is put again, or until [`Step::Sweep`](super::reconcile::Step::Sweep).
+    /// Only from cluster version [`WALKS_SINCE`].
+    #[prost(bool, tag = "16")]
+    pub waits_for_put: bool,
 }
 
 /// A [`Command::Complete`] whose accepted results also store their visits. → [`Reply::Completed`](super::Reply::Completed)
@@ -314,6 +323,9 @@ pub struct Rounds {
     /// Present once the queue is reconciled at all.
     #[prost(message, optional, tag = "13")]
     pub(crate) backlog: Option<Backlog>,
+    /// When the pass began that has deferred messages, until the sweep.
+    #[prost(uint64, optional, tag = "14")]
+    pub(crate) deferred_at: Option<u64>,
 }
 
 impl Rounds {
@@ -350,4 +362,7 @@ pub struct Pass {
     /// Whether that applies only to the keys that have used up their own budget. The others are just slow.
     #[prost(bool, tag = "6")]
     pub(crate) only_exhausted: bool,
+    /// Whether it takes the deferred messages, and no others.
+    #[prost(bool, tag = "7")]
+    pub(crate) is_sweep: bool,
 }

@@ -90,5 +90,5 @@ fn read(
 fn changes(row: &Tracked, message: &NewMessage) -> bool {
     let hints = Recurring::of(&message.payload);
     let (rank, modified_ms) = hints.map_or((PLAIN_RANK, 0), |hints| (hints.rank, hints.modified_ms));
-    row.dependent || (1..row.rank).contains(&rank) || modified_ms > row.modified_ms
+    row.dependent || row.waits_for_put || (1..row.rank).contains(&rank) || modified_ms > row.modified_ms
 }

@@ -9,6 +9,8 @@ pub const NAME_BYTES: usize = 255;
 pub const KEY_BYTES: usize = 512;
 /// Bytes of a message's payload.
 pub const PAYLOAD_BYTES: usize = 64 << 10;
+/// Those of a payload that is [marked as large](crate::command::rounds::Recurring::is_large).
+pub const LARGE_PAYLOAD_BYTES: usize = 1_536 << 10;
 /// Bytes of a key's host state.
 pub const KEY_STATE_BYTES: usize = 64 << 10;
 /// Bytes of a queue's spec.

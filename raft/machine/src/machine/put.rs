@@ -11,7 +11,10 @@ use super::{
     tables::Table,
 };
 use crate::{
-    command::{MessageId, NewMessage, PutStatus, QueueId, Refusal, Reply, filtered_put::FilteredPut},
+    command::{
+        MessageId, NewMessage, PutStatus, QueueId, Refusal, Reply, filtered_put::FilteredPut,
+        rounds::Recurring,
+    },
     machine::overlay::Overlay,
 };
 
@@ -28,7 +31,9 @@ pub(super) struct SeenLookup {
 pub(super) fn is_valid(message: &NewMessage) -> bool {
     (1..=limits::KEY_BYTES).contains(&message.key.len())
         && message.priority <= limits::TOP_PRIORITY
-        && message.payload.len() <= limits::PAYLOAD_BYTES
+        && (message.payload.len() <= limits::PAYLOAD_BYTES
+            || message.payload.len() <= limits::LARGE_PAYLOAD_BYTES
+                && Recurring::of(&message.payload).is_some_and(|it| it.is_large))
 }
 
 impl ApplyContext<'_, '_> {

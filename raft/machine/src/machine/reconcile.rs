@@ -13,6 +13,7 @@ use crate::command::{
     inventory::{History, Inventory},
     item_keys::MAX_CLAIMS,
     reconcile::{Conclusion, LEASE_MS, PageEdit, Reconcile, Step},
+    rounds::Pass,
 };
 
 /// The row of [`Table::Reconciliation`].
@@ -46,6 +47,14 @@ impl ApplyContext<'_, '_> {
         let mut reply = Reply::Done;
         match step {
             Step::Enable(()) => {}
+            Step::Sweep(round) => {
+                if rounds.round == *round
+                    && rounds.pass.is_none()
+                    && let Some(began) = rounds.deferred_at.take()
+                {
+                    rounds.pass = Some(Pass { refresh: true, is_sweep: true, began, ..Pass::default() });
+                }
+            }
             Step::Claim(claim) => reply = self.claim_items(id, claim)?,
             Step::EditKeys(keys) => reply = self.edit_keys(id, &keys.edits)?,
             Step::EditPages(pages) => reply = self.edit_pages(id, &pages.edits)?,
@@ -80,7 +89,7 @@ impl ApplyContext<'_, '_> {
         Ok(reply)
     }
 
-    fn extend_backlog(&mut self, id: QueueId) -> Result<()> {
+    pub(super) fn extend_backlog(&mut self, id: QueueId) -> Result<()> {
         let now = self.now;
         if let Some(backlog) = self.existing(id)?.backlog() {
             backlog.visits = backlog.visits.saturating_add(1);

@@ -117,7 +117,13 @@ impl ApplyContext<'_, '_> {
         let hints = Recurring::of(&message.payload);
         let stored = |hints: &Recurring| {
             let (payload, subject) = (hints.payload.clone(), hints.subject);
-            Recurring { payload, subject, fingerprint: Some(fingerprint.into()), ..Recurring::default() }
+            Recurring {
+                payload,
+                subject,
+                is_large: hints.is_large,
+                fingerprint: Some(fingerprint.into()),
+                ..Recurring::default()
+            }
         };
         let named =
             hints.as_ref().map(|hints| NewMessage { payload: stored(hints).to_payload(), ..message.clone() });
@@ -174,6 +180,9 @@ impl ApplyContext<'_, '_> {
                 status = PutStatus::Accepted;
             }
         }
+        if self.end_deferral(id, &mut row)? {
+            status = PutStatus::Accepted;
+        }
         if before.dependent && !row.dependent && row.due.is_none() {
             let interval_ms = row.interval_ms;
             self.set_due(id, fingerprint, &mut row, interval_ms)?;
@@ -182,6 +191,22 @@ impl ApplyContext<'_, '_> {
             self.track(id, fingerprint, &row);
         }
         Ok(status)
+    }
+
+    /// Makes a message ready that waits for this put. The caller stores the row.
+    fn end_deferral(&mut self, id: QueueId, row: &mut Tracked) -> Result<bool> {
+        if !row.waits_for_put || row.dependent {
+            return Ok(false);
+        }
+        let Some(rounds) = &self.existing(id)?.rounds else { return Ok(false) };
+        let is_refreshing =
+            rounds.deferred_at.is_some() || rounds.pass.as_ref().is_some_and(|pass| pass.refresh);
+        if !is_refreshing || row.round.saturating_add(row.rests.into()) >= rounds.round {
+            return Ok(false);
+        }
+        let Some(ended) = self.take_ended(id, row.id(), row.ended_at)? else { return Ok(false) };
+        self.requeue_due(id, ended)?;
+        Ok(true)
     }
 
     /// Updates the rows for a message that has just ended.
@@ -231,6 +256,11 @@ impl ApplyContext<'_, '_> {
         }
         row.ended_at = self.now;
         row.rests = 0;
+        let waited =
+            std::mem::replace(&mut row.waits_for_put, visit.is_some_and(|visit| visit.waits_for_put));
+        if row.waits_for_put && !waited {
+            self.clear_final(id, fingerprint)?;
+        }
         row.has_links = visit.is_some_and(|visit| visit.has_links);
         row.round = if row.dependent { row.round } else { round };
         let (rank, interval_ms) = visit.map_or((row.rank, row.interval_ms), |it| (it.rank, it.interval_ms));

@@ -244,6 +244,10 @@ impl ApplyContext<'_, '_> {
         let (round, drops) = (queue.round(), queue.rounds.as_ref().is_some_and(|it| it.drops_untracked));
         let fingerprint = Recurring::of(&payload).and_then(|it| it.fingerprint).map(u128::from);
         let tracked = fingerprint.map_or(Ok(None), |fingerprint| self.tracked(id, fingerprint))?;
+        let waits = tracked.as_ref().is_some_and(|it| it.waits_for_put);
+        if pass.is_sweep && !waits {
+            return Ok(());
+        }
         match fingerprint.zip(tracked) {
             None if drops => return self.delete_ended(id, message, at),
             Some((_, tracked)) if tracked.dependent => return Ok(()),
@@ -256,6 +260,17 @@ impl ApplyContext<'_, '_> {
                 return Ok(());
             }
             _ => {}
+        }
+        if waits
+            && !pass.is_sweep
+            && let Some(rounds) =
+                self.existing(id)?.rounds.as_mut().filter(|it| it.schedule.is_none() && it.backlog.is_some())
+        {
+            // The backlog keeps the queue from finishing before the sweep.
+            if rounds.deferred_at.replace(pass.began) != Some(pass.began) {
+                self.extend_backlog(id)?;
+            }
+            return Ok(());
         }
         self.take_ended(id, message, at)?.map_or(Ok(()), |ended| self.requeue_due(id, ended))
     }

@@ -22,7 +22,15 @@ use crate::{
 
 impl Stages {
     /// Compares a finding with the last visit, and makes its record.
-    pub(super) async fn commit(&self, plan: &mut Plan<'_>, finding: Finding, draft: &mut Draft) -> Visited {
+    pub(super) async fn commit(
+        &self,
+        plan: &mut Plan<'_>,
+        mut finding: Finding,
+        draft: &mut Draft,
+    ) -> Visited {
+        if !plan.request().errback.is_empty() {
+            Box::pin(self.call_errback(plan, &mut finding, draft)).await;
+        }
         let Finding { end, mut response, rendered, mut links, mut reading, file } = finding;
         if plan.is_links_only() {
             return Box::pin(self.recorder.keep_links(plan, end, links)).await;

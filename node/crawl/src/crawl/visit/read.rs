@@ -2,9 +2,10 @@
 
 use std::{sync::Arc, time::Instant};
 
+use dolomedes_document::url::host_key;
 use dolomedes_items::{Held, Output, RuleVersion};
 use dolomedes_netproto::fetch::{Cut, Fetched};
-use dolomedes_sink::record::UrlOutcome;
+use dolomedes_sink::record::{SkipReason, UrlOutcome};
 use http::StatusCode;
 
 use super::{Finding, Stages, Stop};
@@ -184,6 +185,9 @@ impl Stages {
         // The response may stay the same while its DOM changes.
         page.reading.listing.reads_again |= rendered.is_some_and(|it| it.fetched.is_some());
 
+        let leads_walk =
+            self.links.walks && output.found.extraction.follow.len() + output.found.requests.len() > 0;
+        page.reading.listing.reads_again |= leads_walk;
         let results = RuleResults {
             links: &output.found.extraction.follow,
             requests: &output.found.requests,
@@ -193,7 +197,8 @@ impl Stages {
                 || plan.request().paging.is_some(),
             only: rules.map(|version| &version.rules).filter(|rules| rules.follow_only()),
             data_hash: output.data_hash,
-            unchanged: !output.found.depends_on_headers
+            unchanged: !leads_walk
+                && !output.found.depends_on_headers
                 && reading::is_processed(plan, rules, response, draft),
             links_only: plan.is_links_only(),
             navigation: rendered.and_then(|it| it.navigation.as_ref()),
@@ -202,6 +207,7 @@ impl Stages {
         };
         (page.outcome, page.links) = s5_extract::read_links(source, response, results, draft, &self.reporter);
 
+        report_refused(source, output, draft);
         let had_trap = results.unchanged && plan.memory.body.as_ref().is_some_and(|body| body.has_trap);
         if had_trap || draft.page.links.trap > 0 {
             draft.diagnostics.omit(Omission::Trap);
@@ -312,5 +318,20 @@ impl Stages {
         let cut = s3_judge::lost_end(response)?;
         draft.diagnostics.add_error(ErrorCode::Body(cut));
         matches!(cut, Cut::Framing | Cut::Damaged | Cut::UnknownCoding).then_some(ErrorCode::Body(cut))
+    }
+}
+
+/// A link may lead anywhere, but a request that code has built is meant to be made.
+pub(super) fn report_refused(source: &Source<'_>, output: &Output, draft: &mut Draft) {
+    if !draft.skips.counts.contains_key(&SkipReason::Scope) {
+        return;
+    }
+    for url in output.built_urls.iter().flat_map(|url| source.rules.parse(url)) {
+        if !source.scope(&url).is_in() && !source.rules.is_excluded(&url) {
+            return draft.diagnostics.lose(
+                Kind::OutOfScope,
+                format!("a callback's request to {} is outside the scope", host_key(&url)),
+            );
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The frontier messages of requests that rules have built.
 
-use dolomedes_document::url::canonical::CanonicalError;
+use anyhow::Context as _;
 use dolomedes_raft::{
     command::{NewMessage, rounds::Recurring},
     machine::limits::TOP_PRIORITY,
@@ -8,7 +8,7 @@ use dolomedes_raft::{
 use dolomedes_rules::{Planned, Request};
 use dolomedes_sink::record::SkipReason;
 
-use super::{LinkRules, LinkVerdict, MAX_PAYLOAD_BYTES, Source, detailed_message};
+use super::{LinkRules, LinkVerdict, Source, detailed_message};
 use crate::model::{
     known,
     task::{self, Details, Task},
@@ -16,11 +16,12 @@ use crate::model::{
 
 impl LinkRules {
     /// The message of an entry of the rules' `start`, which is a seed.
-    pub(crate) fn start(&self, planned: &Planned) -> Result<NewMessage, CanonicalError> {
+    pub(crate) fn start(&self, planned: &Planned) -> anyhow::Result<NewMessage> {
         let url = self.page_url(planned.url.clone())?;
         let details = Details::new(task::spelling(&planned.url, &url), &planned.request);
         let task = Task::page(url.to_string(), 0);
         let message = detailed_message(&url, &details, &task, self.identity(url.as_str(), &planned.request));
+        let message = self.fit(message).context("a request is too large; send less data")?;
         Ok(NewMessage {
             priority: below_redirects(planned.priority.unwrap_or(message.priority), &planned.request),
             ..message
@@ -62,11 +63,11 @@ impl Source<'_> {
         let page = self.task.referrer.clone().filter(|_| self.request.download.is_some());
         let referrer = page.or_else(|| Some(Task::referrer_of(&self.task.url, self.root.as_ref())));
         let task = Task { referrer, ..Task::page(url.to_string(), depth) };
-        let mut message = self.message_with(&url, Some(written), &task, request, identity);
+        let message = self.message_with(&url, Some(written), &task, request, identity);
         let is_packed = !is_file && prost::Message::encoded_len(request) > task::MAX_PLAIN_REQUEST;
-        if message.payload.len() > MAX_PAYLOAD_BYTES || is_packed && !rules.is_reconciled {
+        let Some(mut message) = rules.fit(message).filter(|_| !is_packed || rules.is_reconciled) else {
             return LinkVerdict::Skipped(SkipReason::TooLong);
-        }
+        };
         // A listing's next page goes ahead of the last visits of its former pages, which may hold the same keys.
         let usual = if is_file { TOP_PRIORITY } else { message.priority.max(is_next_page.into()) };
         message.priority = below_redirects(priority.unwrap_or(usual), request);

@@ -162,6 +162,7 @@ impl Planner {
         rules: Option<&RuleVersion>,
         now_ms: u64,
     ) -> Plan<'a> {
+        self.links.enter_round(revisit.granted.round);
         let failed_spelling = self.choose_spelling(work, &mut revisit);
         let memory = match &revisit.legacy {
             Some(legacy) if revisit.granted.memory.is_empty() => legacy.last.to_memory(&self.links.canonical),

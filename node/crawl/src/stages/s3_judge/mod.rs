@@ -99,6 +99,8 @@ pub(crate) fn input_of(url: &Url, request: &Arc<Request>, response: &Fetched, fe
         headers: response.headers.clone(),
         body: response.body.clone(),
         truncated: lost_end(response).is_some(),
+        status: Some(response.status.as_u16()),
+        error: None,
         fetched_at: fetched_at.to_owned(),
     }
 }

@@ -574,7 +574,7 @@ impl LinkCollector<'_> {
             }
             SkipReason::TooLong => {
                 const CAUSE: &str =
-                    "link skipped: it is over the limit of 4096 bytes, or its request over 63 KiB";
+                    "link skipped: it is over the limit of 4096 bytes, or its request is too large";
                 if Url::parse(link).is_ok_and(|url| self.source.scope(&url).is_in()) {
                     return self.diagnostics.lose(Kind::Links, CAUSE);
                 }

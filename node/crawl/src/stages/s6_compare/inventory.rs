@@ -116,6 +116,10 @@ impl Found {
         Self { contents, is_partial: output.lacks_key, listed }
     }
 
+    pub(crate) fn add_link(&mut self, target: Option<u128>) {
+        self.contents.links.extend(target.map(short));
+    }
+
     fn coverage(&self, plan: &Plan<'_>, end: End, draft: &Draft) -> Coverage {
         let is_redirect = draft.page.redirect_to.is_some() && self.contents.rules.is_empty();
         match (end, draft.page.status) {

@@ -28,10 +28,13 @@ use crate::{
     config::CrawlConfig,
     links::rules::{LinkRules, message},
     model::{
+        contents::short,
         error_code::ErrorCode,
         memory::{Body, Change, Found, redirect_key},
         shortfall::Kind,
+        task::TaskKind,
     },
+    reconcile,
     stages::{Draft, End, Links, s1_plan::Plan},
     status::reporter::Reporter,
 };
@@ -59,12 +62,15 @@ pub(crate) struct Comparer {
     only_changes: bool,
     /// Whether first visits get a `change` too.
     recrawls: bool,
+    /// See [`reconcile::seeds`].
+    seeds: std::collections::HashSet<u64>,
 }
 
 impl Comparer {
     pub(crate) fn new(config: &CrawlConfig, links: Arc<LinkRules>, reporter: Reporter) -> Self {
         let run = &config.run;
         Self {
+            seeds: reconcile::seeds(config, &links),
             ends: Ends::new(links.clone(), run.accept_gone),
             links,
             reporter,
@@ -77,6 +83,16 @@ impl Comparer {
 
     pub(crate) fn marks_changes(&self, plan: &Plan<'_>) -> bool {
         self.is_recrawl(plan) || plan.is_repeat()
+    }
+
+    /// Whether the next round gets to the page through another.
+    fn waits_for_link(&self, plan: &Plan<'_>) -> bool {
+        let task = &plan.work.task;
+        self.links.walks
+            && task.kind == TaskKind::Page
+            && !task.is_seed()
+            && !self.seeds.contains(&short(plan.page()))
+            && !self.links.starts().contains(&plan.page())
     }
 
     fn is_recrawl(&self, plan: &Plan<'_>) -> bool {
@@ -139,12 +155,13 @@ impl Comparer {
         &self,
         plan: &mut Plan<'_>,
         inventory: Option<Inventory>,
-        Reading { mut body, listing, mut missed, .. }: Reading,
+        Reading { mut body, listing, mut missed, errback_items, .. }: Reading,
         links: &Links,
         archived: Option<(&Exchange, Option<&LargeBody>)>,
         draft: &mut Draft,
     ) -> Compared {
         let mut memory = std::mem::take(&mut plan.memory);
+        let last_errback_items = memory.errback_items.take();
         let mut found = self.found(plan, draft, &mut body);
         let mut confirmed = Vec::new();
         let mut unchanged_since = None;
@@ -198,6 +215,16 @@ impl Comparer {
             last.context = None;
             has_new_memory = true;
         }
+        has_new_memory |= last_errback_items.is_some() || errback_items.is_some();
+        if let Some(last) = last_errback_items {
+            let with = Comparison { last, ..self.comparison(plan) };
+            missed.extend(
+                with.missed(&errback_items.clone().unwrap_or_default(), &draft.page.url)
+                    .into_iter()
+                    .map(Missed::of_errback),
+            );
+        }
+        memory.errback_items = errback_items;
         if memory.encoded_len() > PAYLOAD_BYTES
             && let Some(body) = &mut memory.body
         {
@@ -232,6 +259,7 @@ impl Comparer {
                 && (links.depend_on_depth || draft.page.status == Some(304)),
             inventory,
             unchanged_since,
+            waits_for_put: self.waits_for_link(plan),
             ..Visit::default()
         };
         let capture = memory.body.filter(|_| has_content).and_then(|body| body.capture);

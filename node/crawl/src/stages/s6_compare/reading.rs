@@ -22,6 +22,7 @@ pub(crate) struct Reading {
     pub found: Option<Box<super::inventory::Found>>,
     /// The items of the last visit that it lacks.
     pub missed: Vec<Missed>,
+    pub errback_items: Option<dolomedes_items::Digests>,
 }
 
 /// Whether the last visit has done all that there is to do with this body.

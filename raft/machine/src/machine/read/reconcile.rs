@@ -112,6 +112,7 @@ fn status(id: QueueId, queue: &Queue, now: LogTime) -> Status {
         is_busy: expects_work || queue.live() > 0 && !is_starved,
         is_starved,
         is_over_key_budget: false,
+        has_deferred: rounds.deferred_at.is_some(),
         spent: Amount { units, bytes },
         next_due: rounds.due_from,
         results: Some(

@@ -79,6 +79,9 @@ pub(in crate::machine) struct Tracked {
     /// See [`PageEdit::rests`](crate::command::reconcile::PageEdit::rests). Its next visit resets it.
     #[prost(uint32, tag = "26")]
     pub rests: u32,
+    /// That of its last [`Visit`](crate::command::rounds::Visit).
+    #[prost(bool, tag = "27")]
+    pub waits_for_put: bool,
 }
 
 impl Tracked {
