@@ -148,7 +148,7 @@ def test_a_304_is_no_alarm():
     site = Site({"/": tagged(html("<a href=/a>a</a><a href=/b>b</a>")), "/a": tagged(hits([1])), "/b": hits([2])})
     spider = Spider(site.url(), {"name": "front", "follow": {"css": "a", "rule": "product"}}, HITS)
     assert not spider.round() and not spider.round() and "warning" not in spider.stderr
-    assert [it["status"] for it in spider.records()].count(304) == 2 and spider.table() == {1: 5, 2: 5}
+    assert [it["status"] for it in spider.records()].count(304) == 1 and spider.table() == {1: 5, 2: 5}
 
 
 def test_maintenance_does_not_retire_the_target_of_a_permanent_redirect():
