@@ -287,7 +287,7 @@ def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptio
     with tempfile.TemporaryDirectory(prefix="dolomedes-") as directory:
         chosen: dict[str, Any] = {"content": "markdown", "metadata": True, "scope": "any", "no_sitemaps": True}
         chosen |= {"keep_tracking": True, "max_attempts": 2, "quiet": True, **options}
-        if parse is None and "rules" not in options and "rules_text" not in options:
+        if parse is None and options.keys().isdisjoint(["rules", "rules_text", "config", "handler"]):
             parse = stand_in
         chosen.setdefault("in_process", "handler_workers" not in options)
         run = crawl(url, parse, out=f"{directory}/out", data_dir=f"{directory}/data", max_depth=0, **chosen)

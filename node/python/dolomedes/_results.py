@@ -61,7 +61,7 @@ class Scraped(Document):
     def page(self) -> Page:
         """The response as a callback gets it."""
         if self._page is None:
-            raise DolomedesError("no callback has got this page; for selectors, scrape it without rules or `match`")
+            raise DolomedesError("no callback has got this page; for selectors, scrape it without rules, config or `match`")
         return self._page
 
     def css(self, query: str) -> "SelectorList[Selector]":
