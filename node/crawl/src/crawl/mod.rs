@@ -423,7 +423,7 @@ async fn work_on(
             queue,
             worker: dirs.worker,
             run: run.clone(),
-            seeds: reconcile::seeds(config, &rules),
+            seeds: rules.seed_ids(config),
             links: rules.clone(),
             extractor: extractor.clone(),
             reporter: stages.reporter.clone(),

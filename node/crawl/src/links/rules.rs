@@ -35,6 +35,7 @@ use crate::{
     config::{CrawlConfig, JobSpec, Reach},
     credentials,
     model::{
+        contents::short,
         known::{self, KnownCache},
         task::{Details, LeasedTask, Task},
     },
@@ -351,6 +352,12 @@ impl LinkRules {
                 work.url
             )
         })
+    }
+
+    /// The seeds of this run, as far as it knows them.
+    pub(crate) fn seed_ids(&self, config: &CrawlConfig) -> std::collections::HashSet<u64> {
+        let given = config.job.seeds.iter().filter_map(|seed| self.seed(seed).ok()?.fingerprint);
+        given.map(short).collect()
     }
 
     /// The message of a seed.

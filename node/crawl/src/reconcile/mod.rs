@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use crate::{
-    config::{CrawlConfig, RunConfig},
+    config::RunConfig,
     frontier::Frontier,
     links::rules::LinkRules,
     model::contents::short,
@@ -50,18 +50,12 @@ pub(crate) enum Order {
 
 type Orders = mpsc::Sender<anyhow::Result<Order>>;
 
-/// The seeds of this run, as far as it knows them.
-pub(crate) fn seeds(config: &CrawlConfig, links: &LinkRules) -> HashSet<u64> {
-    let given = config.job.seeds.iter().filter_map(|seed| links.seed(seed).ok()?.fingerprint);
-    given.map(short).collect()
-}
-
 pub(crate) struct Reconciler {
     pub frontier: Frontier,
     pub queue: QueueId,
     pub worker: u64,
     pub run: RunConfig,
-    /// See [`seeds`].
+    /// See [`LinkRules::seed_ids`].
     pub seeds: HashSet<u64>,
     /// Has the requests of `start`, which may change with the day.
     pub links: Arc<LinkRules>,

@@ -34,7 +34,6 @@ use crate::{
         shortfall::Kind,
         task::TaskKind,
     },
-    reconcile,
     stages::{Draft, End, Links, s1_plan::Plan},
     status::reporter::Reporter,
 };
@@ -62,7 +61,7 @@ pub(crate) struct Comparer {
     only_changes: bool,
     /// Whether first visits get a `change` too.
     recrawls: bool,
-    /// See [`reconcile::seeds`].
+    /// See [`LinkRules::seed_ids`].
     seeds: std::collections::HashSet<u64>,
 }
 
@@ -70,7 +69,7 @@ impl Comparer {
     pub(crate) fn new(config: &CrawlConfig, links: Arc<LinkRules>, reporter: Reporter) -> Self {
         let run = &config.run;
         Self {
-            seeds: reconcile::seeds(config, &links),
+            seeds: links.seed_ids(config),
             ends: Ends::new(links.clone(), run.accept_gone),
             links,
             reporter,
