@@ -5,7 +5,7 @@ from ._cluster import Cluster, Job
 from ._crawl import Crawl, crawl, scrape
 from ._errors import DolomedesError, IncompleteError, IncompleteWarning
 from ._page import Page, Request
-from ._results import Document, Item, Scraped, Summary
+from ._results import Document, Item, Summary
 from ._tables import to_arrow, to_pandas
 
 __all__ = [
@@ -19,7 +19,6 @@ __all__ = [
     "Job",
     "Page",
     "Request",
-    "Scraped",
     "Summary",
     "crawl",
     "rule",

@@ -23,7 +23,7 @@ from ._options import CrawlOptions
 from ._owner import Owner
 from ._page import Callback, Page
 from ._process import Crawler, MemoryFile, binary
-from ._results import Document, Item, Scraped, Summary
+from ._results import Document, Item, Summary
 from ._spider import INLINE_BYTES, Spider, Start, prepare
 from ._tables import to_arrow, to_pandas
 from ._tail import LOOP_END, ROUND_START, Tail
@@ -279,7 +279,7 @@ def stand_in(page: Page) -> dict[str, str]:
     return {"url": page.url}
 
 
-def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptions]) -> Scraped:
+def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptions]) -> Document:
     """Fetches one page after its redirects, and keeps no files. Its `content` is Markdown by default."""
     for name in ("out", "data_dir", "max_depth", "every"):
         if name in options:
@@ -300,6 +300,7 @@ def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptio
     if page.error is not None:
         raise DolomedesError(": ".join([page.url, page.error, *page.record["notes"]]))
     run.summary.report(run._strict)
-    scraped = Scraped(**{**vars(page), "items": [] if parse is stand_in else items})
-    scraped._page = responses[-1] if responses else None
-    return scraped
+    page.items.extend([] if parse is stand_in else items)
+    # It is no field, so that `dataclasses.asdict` still gives JSON values.
+    vars(page)["_page"] = responses[-1] if responses else None
+    return page

@@ -51,18 +51,13 @@ class Document:
     def of(cls, line: dict[str, Any]) -> "Document":
         return cls(line["url"], line["status"], line["error"], line["title"], line.get("content"), line)
 
-
-class Scraped(Document):
-    """The result of `scrape`."""
-
-    _page: Page | None = None
-
     @property
     def page(self) -> Page:
-        """The response as a callback gets it."""
-        if self._page is None:
-            raise DolomedesError("no callback has got this page; for selectors, scrape it without rules, config or `match`")
-        return self._page
+        """After `scrape`, the response as a callback gets it."""
+        page: Page | None = vars(self).get("_page")
+        if page is None:
+            raise DolomedesError("this record has no response; for selectors, use scrape without rules, config or `match`")
+        return page
 
     def css(self, query: str) -> "SelectorList[Selector]":
         return self.page.css(query)
