@@ -458,6 +458,9 @@ options! {
     /// Accept the site as it is now: write the `gone` lines that are held back, and accept the empty pages and fields that the last round has reported
     #[arg(long, help_heading = "Recrawl")]
     accept_gone: bool [since 4, update 4],
+    /// Remove the items of the pages that an added --exclude covers, which otherwise keep their old values
+    #[arg(long, help_heading = "Recrawl")]
+    drop_excluded: bool [since 5, update 5],
     /// Remove history beyond this number of rounds, such as 30, or this age, such as 90d. The current pages and items stay
     #[arg(long, value_name = "ROUNDS|AGE", help_heading = "Recrawl")]
     keep: Option<crate::Keep> [since 5, update 5],

@@ -99,6 +99,8 @@ class SharedOptions(TypedDict, total=False):
     """Write only the items that are new, changed or gone."""
     accept_gone: bool
     """Accept the site as it is now: write the `gone` lines that are held back, and accept the empty pages and fields that the last round has reported."""
+    drop_excluded: bool
+    """Remove the items of the pages that an added --exclude covers, which otherwise keep their old values."""
     keep: int | str
     """Remove history beyond this number of rounds, such as 30, or this age, such as 90d. The current pages and items stay."""
     full: bool
@@ -300,6 +302,7 @@ KINDS: dict[str, tuple[str, bool]] = {
     "change_by": ("KIND", False),
     "only_changes": ("", False),
     "accept_gone": ("", False),
+    "drop_excluded": ("", False),
     "keep": ("ROUNDS|AGE", False),
     "full": ("", False),
     "max_validator_age": ("DURATION", False),

@@ -40,12 +40,12 @@ def test_items_that_robots_txt_has_begun_to_disallow_are_a_shortfall():
     assert not spider.round("--accept-gone") and not spider.round() and len(spider.table()) == 11
 
 
-def test_items_of_excluded_pages_stay_with_a_warning_until_that_is_accepted():
+def test_items_of_excluded_pages_stay_with_a_warning_until_they_are_dropped():
     _, spider = shop()
     exclude = ["--exclude", "/p/2$"]
-    for _ in range(2):
-        assert not spider.round(*exclude) and "1 items keep their old values" in spider.stderr and len(spider.table()) == 12
-    assert not spider.round(*exclude, "--accept-gone") and len(spider.table()) == 11
+    for flags in [], ["--accept-gone"]:
+        assert not spider.round(*exclude, *flags) and "1 items keep their old values" in spider.stderr and len(spider.table()) == 12
+    assert not spider.round(*exclude, "--drop-excluded") and len(spider.table()) == 11
     assert not spider.round(*exclude) and "old values" not in spider.stderr and len(spider.table()) == 11
 
 

@@ -93,7 +93,10 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     // A new Cookie header also drops the stored cookies.
     (&["header", "credentials-host", "middleware", "send-traceparent"], Applies),
     (&["urls", "seeds", "data-dir", "config", "fresh", "retry-failed"], Applies),
-    (&["refresh", "every", "change-by", "accept-gone", "full", "max-validator-age"], Applies),
+    (
+        &["refresh", "every", "change-by", "accept-gone", "drop-excluded", "full", "max-validator-age"],
+        Applies,
+    ),
     (&["warc-size", "spool-size", "json", "quiet", "hosts"], Applies),
     (&["delay", "per-host", "politeness-by", "concurrency", "max-crawl-delay"], Applies),
     (&["breaker-threshold", "breaker-cooldown", "breaker-probes", "max-attempts", "retry-delay"], Applies),

@@ -108,6 +108,8 @@ pub struct RunConfig {
     pub only_changes: bool,
     /// Whether items may vanish in bulk.
     pub accept_gone: bool,
+    /// Whether the items of excluded pages are removed.
+    pub drop_excluded: bool,
     /// How much history stays.
     pub keep: Option<Keep>,
     /// How long after its download a page is requested conditionally.
@@ -172,6 +174,7 @@ impl RunConfig {
             change_by: options.change_by,
             only_changes: options.only_changes,
             accept_gone: options.accept_gone,
+            drop_excluded: options.drop_excluded,
             keep: options.keep,
             replays: false,
             max_validator_age_ms: if options.full { Some(0) } else { options.max_validator_age },

@@ -217,7 +217,7 @@ pub(crate) async fn open(
         rules.walks = is_upgraded && version.rules.follow_only() && config.run.every_ms.is_none();
         rules.has_large_payloads = is_upgraded;
         rules.set_starts(version.rules.start_on(today).flatten());
-        if (config.run.accept_gone || outputs.has_new_table) && !in_cluster {
+        if (config.run.accept_gone || config.run.drop_excluded || outputs.has_new_table) && !in_cluster {
             frontier.submit(Step::Request(()).to_command(queue)).await?;
         }
     }

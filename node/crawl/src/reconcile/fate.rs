@@ -52,6 +52,7 @@ pub(super) struct Judge<'a> {
     pub shards: &'a [Status],
     pub is_scheduled: bool,
     pub accepts_gone: bool,
+    pub drops_excluded: bool,
     /// Whether other nodes crawl the job too.
     pub has_peers: bool,
 }
@@ -150,7 +151,7 @@ impl Judge<'_> {
                 }
             }
             Some(_) if may_have_it && owner.is_some_and(|page| page.is_excluded) => {
-                if self.accepts_gone {
+                if self.drops_excluded {
                     Fate::Vanished
                 } else {
                     Fate::Excluded

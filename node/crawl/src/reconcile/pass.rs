@@ -79,6 +79,7 @@ pub(super) async fn run(
         shards: &statuses,
         is_scheduled: own.run.every_ms.is_some(),
         accepts_gone: own.run.accept_gone,
+        drops_excluded: own.run.drop_excluded,
         has_peers: own.frontier.crawlers() > 1,
     };
     let pass = Pass { own, orders, rules, head, shards: own.frontier.with_siblings(), judge };
@@ -385,7 +386,7 @@ impl Pass<'_> {
         }
         if excluded > 0 {
             let text = format!(
-                "{excluded} items keep their old values, because --exclude covers their pages; a run with --accept-gone removes them"
+                "{excluded} items keep their old values, because --exclude covers their pages; a run with --drop-excluded removes them"
             );
             self.own.reporter.warn("items", text);
         }
