@@ -14,6 +14,8 @@ from render.harness import LOCAL, json_lines
 from tables.harness import PAGED, Postgres, page_number, prices
 
 PRODUCTS, PAGE_SIZE = 24, 10
+# A command waits seconds for distant nodes, so the final checks run for this many shops at once.
+CHECKS_AT_ONCE = 16
 
 
 class Shops:
@@ -62,12 +64,16 @@ class Shops:
             # A job's times can be a little late.
             return bool(started) and datetime.fromisoformat(started).timestamp() > self.changed_at[name] + 10
 
-        for name in self.prices:
+        def end_schedule(name: str) -> None:
             wait_for(f"a round of {name}", lambda: has_last_round(name), timeout=120 * self.period_minutes + 90)
             self.cluster("job", "update", name, "--unset", "schedule")
 
+        with ThreadPoolExecutor(CHECKS_AT_ONCE) as pool:
+            list(pool.map(end_schedule, self.prices))
+        print("shops: all schedules have ended")
+
     def check_tables(self) -> None:
-        with ThreadPoolExecutor(4) as pool:
+        with ThreadPoolExecutor(CHECKS_AT_ONCE) as pool:
             list(pool.map(self.check_table, self.prices))
         print(f"shops: PostgreSQL and `job items` equal all {len(self.prices)} sites")
 
