@@ -6,7 +6,7 @@ from statistics import quantiles
 
 from kit import Node
 
-# In the last quarter of the run, a resting level may exceed that of the first half by this share plus its allowance.
+# From the second quarter of the run to the last, a resting level may grow by this share plus its allowance.
 GROWTH = 0.1
 ALLOWANCES = {"MiB outside RocksDB": 16, "threads": 4, "open files": 16}
 # The block cache of the soak's nodes and the memtables, with room for the ones that are being flushed.
@@ -44,8 +44,7 @@ class Usage:
         return [round(quantiles(part, n=10, method="inclusive")[0]) for part in parts]
 
     def check(self) -> None:
-        # Some rounds are always open, so one quarter can be low by chance.
-        limits = {name: max(self.quarters(name)[:2]) * (1 + GROWTH) + more for name, more in ALLOWANCES.items()}
+        limits = {name: self.quarters(name)[1] * (1 + GROWTH) + more for name, more in ALLOWANCES.items()}
         limits["MiB in RocksDB"] = CACHE_MIB + MEMTABLES_MIB
         for name, limit in limits.items():
             print(f"node {self.node.id}: {name} by quarter: {self.quarters(name)}, limit {limit:.0f}")
