@@ -16,6 +16,8 @@ from tables.harness import PAGED, Postgres, page_number, prices
 PRODUCTS, PAGE_SIZE = 24, 10
 # A command waits seconds for distant nodes, so the final checks run for this many shops at once.
 CHECKS_AT_ONCE = 16
+# Rounds start only in this share of each period. In the remainder, the nodes' resources can be measured at rest.
+BUSY_SHARE = 0.8
 
 
 class Shops:
@@ -50,7 +52,8 @@ class Shops:
     def submit_one(self, number: int, name: str) -> None:
         rules = {"follow-only": True, "start": self.site.url("/", f"{name}.test"), "rules": [PAGED]}
         flags = ["--rules-text", json.dumps(rules), "--sink", self.database.url, "--copies", 2]
-        flags += ["--schedule", f"{number % self.period_minutes}-59/{self.period_minutes} * * * *"]
+        minute = number % max(1, int(BUSY_SHARE * self.period_minutes))
+        flags += ["--schedule", f"{minute}-59/{self.period_minutes} * * * *"]
         # With this flag, no later round makes up for a change that was lost.
         flags += ["--only-changes"] if number % 3 else []
         flags += ["--keep", 2] if number % 2 else []

@@ -38,10 +38,10 @@ class Usage:
         return f"node {self.node.id}: " + ", ".join(f"{value:.0f} {name}" for name, value in self.samples[-1].items())
 
     def quarters(self, name: str) -> list[int]:
-        """The resting level, or first decile, in each quarter. A leak raises it; rounds that a busy machine prolongs do not."""
+        """The resting level in each quarter: the fifth percentile, which falls in a pause between the shops' rounds."""
         values = [sample[name] for sample in self.samples]
         parts = [values[len(values) * it // 4 : len(values) * (it + 1) // 4] for it in range(4)]
-        return [round(quantiles(part, n=10, method="inclusive")[0]) for part in parts]
+        return [round(quantiles(part, n=20, method="inclusive")[0]) for part in parts]
 
     def check(self) -> None:
         limits = {name: self.quarters(name)[1] * (1 + GROWTH) + more for name, more in ALLOWANCES.items()}
