@@ -2,8 +2,9 @@
 
 import pytest
 
-from kit import NOT_FOUND, Gate, Response, Site, html, links
-from tables.harness import PAGED, Spider, hits, listing
+from kit import NOT_FOUND, Cluster, Gate, Response, Site, html, links
+from render.harness import LOCAL, QUICK, json_lines
+from tables.harness import PAGED, Spider, hits, listing, prices
 
 COUNTED = {**PAGED, "expect": {"total": {"json": "$.total"}}}
 
@@ -47,6 +48,29 @@ def test_items_of_excluded_pages_stay_with_a_warning_until_they_are_dropped():
         assert not spider.round(*exclude, *flags) and "1 items keep their old values" in spider.stderr and len(spider.table()) == 12
     assert not spider.round(*exclude, "--drop-excluded") and len(spider.table()) == 11
     assert not spider.round(*exclude) and "old values" not in spider.stderr and len(spider.table()) == 11
+
+
+def test_dropping_most_items_needs_acceptance_too():
+    _, spider = shop()
+    drop = ["--exclude", "/p/[0-8]$", "--drop-excluded"]
+    assert spider.round(*drop) == {"gone_held"} and len(spider.table()) == 12
+    assert not spider.round(*drop, "--accept-gone") and len(spider.table()) == 3
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_a_job_drops_the_items_of_excluded_pages_only_when_told_to(shards):
+    _, spider = shop()
+    cluster = Cluster(3)
+    cluster("job", "submit", "--name", "a", "--rules", spider.file, "--shards", shards, *LOCAL, *QUICK, "--wait", "--strict")
+
+    def table_after(*update):
+        cluster("job", "update", "a", *update)
+        cluster("job", "refresh", "a", "--wait", "--strict")
+        return prices(json_lines(cluster("job", "items", "a").stdout))
+
+    assert table_after("--exclude", "/p/2$") == spider.table()
+    assert "1 items keep their old values" in cluster("job", "logs", "a").stdout
+    assert spider.table().keys() - table_after("--drop-excluded").keys() == {"2"}
 
 
 def test_a_new_page_without_its_item_gets_a_warning():
