@@ -1,6 +1,7 @@
 about: run three regions and a worker behind NAT, kill leaders and cut off a region
 scenarios: [S18]
-pages: 20
+# The distant worker opens a job last. Each host must outlast the first rebalancing, or the worker gets pages only by chance.
+pages: 100
 steps:
   # The voters are 200 to 280 ms apart, and the worker is 460 to 540 ms from them.
   - uplink: {node: n1, delay: 35ms, jitter: 10ms}
