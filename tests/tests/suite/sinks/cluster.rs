@@ -26,6 +26,11 @@ fn nodes(lab: &Lab) -> Vec<Value> {
     lab.show("shop").unwrap()["nodes"].as_array().unwrap().clone()
 }
 
+/// Null while the job does not list a node that has just joined.
+fn node_status(lab: &Lab, place: usize) -> Value {
+    nodes(lab).get(place).cloned().unwrap_or_default()
+}
+
 #[test]
 fn removing_a_lost_node_fetches_only_its_undelivered_pages_needs_servers() {
     let (mut lab, mut server, shop) = (Lab::new(3), ClickHouse::start(), Shop { pages: 600, items: 1 });
@@ -111,7 +116,7 @@ fn a_node_that_missed_a_version_of_the_rules_names_columns_like_the_others_needs
     });
     publish(&lab, "css: time, type: date");
     lab.cluster.join();
-    until("the new node has pages", || nodes(&lab)[1]["pages"].as_u64() > Some(0));
+    until("the new node has pages", || node_status(&lab, 1)["pages"].as_u64() > Some(0));
     lab.job(&["update", "shop", "--delay", "0"]).expect_code(0);
     lab.job(&["wait", "shop"]).expect_code(0);
     let counts = extra_values(&lab.export("shop").1);
@@ -146,7 +151,7 @@ fn removing_a_live_node_delivers_no_row_twice_needs_servers() {
     lab.cluster.wait_for_voters(3);
     let sink = format!("clickhouse://crawler:hunter2%40%2Fx@127.0.0.1:{}/shop?interval=1m", server.port);
     submit(&lab, &shop.install(&lab.site), &["--sink", &sink, "--delay", "200"]).expect_code(0);
-    until("the spare node has pages", || nodes(&lab)[3]["pages"].as_u64() > Some(0));
+    until("the spare node has pages", || node_status(&lab, 3)["pages"].as_u64() > Some(0));
     lab.cluster.command(&["cluster", "remove", &lab.cluster.nodes[3].address]).expect_code(0);
     lab.job(&["wait", "shop"]).expect_code(0);
     assert_eq!(shop.differences(&server, "shop"), [""; 0]);
@@ -156,10 +161,10 @@ fn removing_a_live_node_delivers_no_row_twice_needs_servers() {
 fn a_cancelled_job_exports_from_a_drained_node_and_after_its_removal() {
     let (mut lab, shop) = (Lab::new(2), Shop { pages: 600, items: 1 });
     submit(&lab, &shop.install(&lab.site), &["--delay", "500"]).expect_code(0);
-    until("the second node has pages", || nodes(&lab)[1]["pages"].as_u64() > Some(3));
+    until("the second node has pages", || node_status(&lab, 1)["pages"].as_u64() > Some(3));
     let node = lab.cluster.nodes[1].id.to_string();
     lab.cluster.command(&["cluster", "drain", &node]).expect_code(0);
-    until("it has stopped", || nodes(&lab)[1]["delivered"] == true);
+    until("it has stopped", || node_status(&lab, 1)["delivered"] == true);
     lab.job(&["cancel", "shop"]).expect_code(0);
     lab.cluster.kill(1);
     lab.cluster.restart(1);
