@@ -111,7 +111,9 @@ def main() -> int:
         if options.json:
             print(json.dumps({"workload": name, "verdict": verdict, "violation": violation}), flush=True)
         else:
-            print(f"{name}: {verdict}" + (f"\n  {violation}" if violation else ""), flush=True)
+            # chaos/sabotage/run expects the whole violation on one line.
+            detail = "\n  " + violation.replace("\n", " ") if violation else ""
+            print(f"{name}: {verdict}{detail}", flush=True)
     return 0 if is_kept else 1
 
 

@@ -89,8 +89,8 @@ def use_binary(path: str) -> None:
     """Chooses the binary of a script, and drops the variables that would change its default settings."""
     found = shutil.which(path) or sys.exit(f"cannot run {path}; check the path, or build it with `node/run --version`")
     for name in list(os.environ):
-        # DOLOMEDES_*_ENV locate the tools of the tests.
-        if name.startswith(("OTEL_", "DOLOMEDES_")) and not name.endswith("_ENV"):
+        # DOLOMEDES_*_ENV locate the tools of the tests, and DOLOMEDES_SABOTAGE selects a planted bug.
+        if name.startswith(("OTEL_", "DOLOMEDES_")) and not name.endswith(("_ENV", "_SABOTAGE")):
             del os.environ[name]
     os.environ["DOLOMEDES_BIN"] = os.path.abspath(found)
 
