@@ -1,5 +1,8 @@
 //! Turns parts into the chunks of an export, file by file.
 
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::{BTreeMap, HashSet},
     path::{Path, PathBuf},
@@ -7,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use bytes::Bytes;
 use dolomedes_netproto::wire::v1;
 use dolomedes_sink::{
     part::{Block, Disk, OUT, Reader, split_kept},
@@ -151,11 +155,9 @@ impl Export {
         for input in inputs {
             match input {
                 Input::Checked(mut reader) => {
-                    for (name, blocks) in self.files(&mut reader).await {
-                        if self.is_new(&name) {
-                            self.send_file(&mut reader, &name, &blocks).await?;
-                        }
-                    }
+                    let mut files = self.files(&mut reader).await;
+                    files.retain(|name, _| self.is_new(name));
+                    self.send_files(&mut reader, &files).await?;
                 }
                 Input::Unchecked(mut files) => {
                     files.retain(|file| self.is_new(&file.name));
@@ -210,43 +212,70 @@ impl Export {
     }
 
     /// JSON Lines go on after a damaged block. Any other file ends there.
-    async fn send_file(
+    async fn send_files(
         &mut self,
         reader: &mut Reader,
-        name: &str,
-        mut blocks: &[Block],
+        files: &BTreeMap<String, Vec<Block>>,
     ) -> anyhow::Result<()> {
-        while let Some(first) = blocks.first() {
-            let count = blocks
-                .iter()
-                .take(BATCH_BLOCKS)
-                .take_while(|block| block.file == first.file && block.at < first.at + BATCH_BYTES)
-                .count();
-            for content in reader.each_block(&blocks[..count]).await {
+        let mut left = Vec::new();
+        for (name, blocks) in files {
+            left.extend(blocks.iter().map(|block| (name.as_str(), block)));
+        }
+        let mut left = left.into_iter();
+
+        let mut cut_short = None;
+        loop {
+            let (names, blocks) = next_batch(left.by_ref().filter(|(name, _)| cut_short != Some(*name)));
+            if blocks.is_empty() {
+                return Ok(());
+            }
+
+            let contents = reader.each_block(&blocks).await;
+            for ((name, block), content) in names.into_iter().zip(&blocks).zip(contents) {
+                if cut_short == Some(name) {
+                    continue;
+                }
                 match content {
-                    Ok(mut data) => {
-                        if !first.file.starts_with(OUT) {
-                            let lines =
-                                data.split_inclusive(|byte| *byte == b'\n').map(|line| split_kept(line).1);
-                            data = Vec::from_iter(lines).concat().into();
-                        }
-                        for at in (0..data.len().max(1)).step_by(CHUNK) {
-                            let data = data.slice(at..data.len().min(at + CHUNK));
-                            self.sender.send(Ok(v1::ExportChunk { file: name.to_owned(), data })).await?;
-                        }
-                    }
+                    Ok(data) => self.send_block(name, block, data).await?,
                     Err(error) => {
                         self.gap.get_or_insert(error.to_string());
                         if !name.ends_with(".jsonl") {
-                            return Ok(());
+                            cut_short = Some(name);
                         }
                     }
                 }
             }
-            blocks = &blocks[count..];
+        }
+    }
+
+    async fn send_block(&self, name: &str, block: &Block, mut data: Bytes) -> anyhow::Result<()> {
+        if !block.file.starts_with(OUT) {
+            let lines = data.split_inclusive(|byte| *byte == b'\n').map(|line| split_kept(line).1);
+            data = Vec::from_iter(lines).concat().into();
+        }
+        for at in (0..data.len().max(1)).step_by(CHUNK) {
+            let data = data.slice(at..data.len().min(at + CHUNK));
+            self.sender.send(Ok(v1::ExportChunk { file: name.to_owned(), data })).await?;
         }
         Ok(())
     }
+}
+
+/// Takes the blocks of one read, with the names of their files. A batch spans files, because a read from another node costs a
+/// round trip, and a job can have many small downloads.
+fn next_batch<'a>(left: impl Iterator<Item = (&'a str, &'a Block)>) -> (Vec<&'a str>, Vec<Block>) {
+    let mut names = Vec::new();
+    let mut blocks = Vec::new();
+    let mut bytes = 0;
+    for (name, block) in left.take(BATCH_BLOCKS) {
+        names.push(name);
+        blocks.push(block.clone());
+        bytes = block.bytes.saturating_add(bytes);
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    (names, blocks)
 }
 
 /// The output files in these directories of this node.

@@ -44,7 +44,8 @@ pub struct Block {
 }
 
 impl Block {
-    pub(crate) fn of(file: &str, at: u64, data: &[u8]) -> Self {
+    /// Describes `data`, which begins at byte `at` of `file`.
+    pub fn of(file: &str, at: u64, data: &[u8]) -> Self {
         Self { file: file.to_owned(), at, bytes: data.len() as u64, crc: crc32fast::hash(data) }
     }
 
