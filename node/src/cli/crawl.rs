@@ -99,6 +99,7 @@ pub(super) fn run(
         let saved = save.map_or(Ok(()), |save| save.write(&ended));
         let summary = FullSummary {
             summary,
+            resumed_pages: watch.stats.partial_pages(),
             skips: watch.stats.skips(),
             actions: watch.stats.actions(),
             shells: watch.stats.shells(),

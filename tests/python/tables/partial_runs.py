@@ -60,6 +60,18 @@ def test_a_resumed_crawl_blames_only_the_rules_without_any_result(edit):
     assert complaints(stderr) == ["rule `broken` has produced no item", "rule `unused` has matched no page"]
 
 
+@pytest.mark.parametrize(
+    ("options", "total", "this_run", "items"), [([], 21, "18 pages", 18), (["--refresh"], 24, "18 new, 3 unchanged", 20)]
+)
+def test_the_summary_of_a_later_run_says_which_counts_are_partial(options, total, this_run, items):
+    spider = Spider(shop().url(), LIST, HITS, options=["--per-host", 1])
+    assert "this run:" not in spider.start("--max-pages", 3).finish().stdout
+
+    later = spider.start("--max-pages", 50, *options).finish().stdout
+    assert f"{total} pages ({total} ok)" in later and f"{items} items from {items} pages" in later, later
+    assert f"this run: {this_run} (the totals above count all runs; the errors, links and items below count only this one)" in later, later
+
+
 def test_a_node_does_not_blame_a_rule_whose_pages_others_have_fetched():
     site = Site(default=lambda request: hits([int(request.path[1:])]))
     site.routes["/robots.txt"] = html("")

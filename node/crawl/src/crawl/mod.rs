@@ -368,7 +368,7 @@ async fn work_on(
         }
         // Other nodes or earlier runs have the remaining pages, so only the reconciler can judge the whole job.
         if !embedded || watch.counters().units > 0 {
-            watch.stats.rule_health().set_partial();
+            watch.stats.set_partial();
         }
         let (identity, has_rounds) = (requester.identity, rules.has_rounds);
         let reporter = Reporter { watch: watch.clone(), job: dirs.job.clone(), clock };

@@ -55,6 +55,8 @@ pub struct Stats {
     shells: AtomicU64,
     has_warned_of_shell: AtomicBool,
     pub(crate) over_host_budget: AtomicU64,
+    /// Whether other nodes or earlier runs have pages that are not counted here.
+    is_partial: AtomicBool,
 }
 
 impl Stats {
@@ -133,6 +135,18 @@ impl Stats {
     #[doc(hidden)]
     pub fn over_host_budget(&self) -> u64 {
         self.over_host_budget.load(Relaxed)
+    }
+
+    /// Notes that these counts cover only a part of the job.
+    pub(crate) fn set_partial(&self) {
+        self.is_partial.store(true, Relaxed);
+        self.rule_health().set_partial();
+    }
+
+    /// The pages of this run, if they are only a part of the job.
+    #[doc(hidden)]
+    pub fn partial_pages(&self) -> Option<u64> {
+        self.is_partial.load(Relaxed).then(|| self.pages.load(Relaxed))
     }
 
     pub(crate) fn count_change(&self, change: &'static str) {

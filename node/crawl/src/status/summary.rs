@@ -87,6 +87,9 @@ pub struct FullSummary<'a> {
     /// The released keys.
     #[serde(flatten)]
     pub summary: &'a Summary,
+    /// The pages of this run, if the totals also count earlier runs.
+    #[serde(skip)]
+    pub resumed_pages: Option<u64>,
     /// The links that this run skipped.
     pub skips: SkipCounts,
     /// The links and requests that it skipped as actions, by URL pattern.
@@ -109,14 +112,7 @@ pub struct FullSummary<'a> {
 
 impl fmt::Display for FullSummary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.summary.write(
-            f,
-            &self.skips,
-            &self.actions,
-            self.shells,
-            self.over_host_budget,
-            &self.low_yield,
-        )?;
+        self.write_counts(f)?;
         if let Some(LargestPattern { pattern, pages, exclude }) = &self.largest_pattern {
             writeln!(f, "  {pages} of the pages match {pattern}")?;
             writeln!(
@@ -130,26 +126,31 @@ impl fmt::Display for FullSummary<'_> {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &SkipCounts::new(), &BTreeMap::new(), 0, 0, &[])
+        let full = FullSummary {
+            summary: self,
+            resumed_pages: None,
+            skips: SkipCounts::new(),
+            actions: BTreeMap::new(),
+            shells: 0,
+            over_host_budget: 0,
+            low_yield: Vec::new(),
+            largest_pattern: None,
+            completeness: ShortfallList::default(),
+            omissions: completeness::Omissions::default(),
+        };
+        full.write_counts(f)
     }
 }
 
-impl Summary {
-    fn write(
-        &self,
-        f: &mut fmt::Formatter<'_>,
-        skips: &SkipCounts,
-        actions: &BTreeMap<String, u64>,
-        shells: u64,
-        over_host_budget: u64,
-        low_yield: &[PatternUsage],
-    ) -> fmt::Result {
-        let given_up = self.dead.saturating_sub(over_host_budget);
-        let head = match (self.end, self.already_finished) {
-            _ if self.login_refused() => {
+impl FullSummary<'_> {
+    fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { summary, ref skips, ref actions, shells, over_host_budget, ref low_yield, .. } = *self;
+        let given_up = summary.dead.saturating_sub(over_host_budget);
+        let head = match (summary.end, summary.already_finished) {
+            _ if summary.login_refused() => {
                 "failed: the login was refused; fix the cause and run again with --retry-failed"
             }
-            _ if self.no_seed_reached() => {
+            _ if summary.no_seed_reached() => {
                 "failed: no seed could be reached; fix the cause and run the same command again"
             }
             (_, true) => {
@@ -163,21 +164,26 @@ impl Summary {
         writeln!(
             f,
             "  {} pages ({} ok), {} failed, {} redirects, {} bytes",
-            self.pages, self.ok, self.failed, self.redirects, self.bytes
+            summary.pages, summary.ok, summary.failed, summary.redirects, summary.bytes
         )?;
         writeln!(
             f,
             "  {} URLs known, {} queued, {} given up; {:.1} s, {:.1} pages/s",
-            self.urls, self.queued, given_up, self.seconds, self.pages_per_second
+            summary.urls, summary.queued, given_up, summary.seconds, summary.pages_per_second
         )?;
-        if !self.changes.is_empty() {
+
+        let scope = "the totals above count all runs; the errors, links and items below count only this one";
+        if !summary.changes.is_empty() {
             let changes: Vec<String> =
-                self.changes.iter().map(|(change, count)| format!("{count} {change}")).collect();
-            writeln!(f, "  this round: {} (the totals above count all rounds)", changes.join(", "))?;
+                summary.changes.iter().map(|(change, count)| format!("{count} {change}")).collect();
+            writeln!(f, "  this run: {} ({scope})", changes.join(", "))?;
+        } else if let Some(pages) = self.resumed_pages {
+            writeln!(f, "  this run: {pages} pages ({scope})")?;
         }
-        if !self.errors.is_empty() {
+
+        if !summary.errors.is_empty() {
             let errors: Vec<String> =
-                self.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
+                summary.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
             writeln!(f, "  errors: {}", errors.join(", "))?;
         }
         if !skips.is_empty() {
@@ -185,10 +191,10 @@ impl Summary {
                 skips.iter().map(|(reason, count)| format!("{} {count}", reason.as_str())).collect();
             writeln!(f, "  links not followed: {} (`dolomedes why URL` explains one)", skips.join(", "))?;
         }
-        if !self.skipped.is_empty() {
-            let links: u64 = self.skipped.values().sum();
+        if !summary.skipped.is_empty() {
+            let links: u64 = summary.skipped.values().sum();
             writeln!(f, "  links skipped as traps: {links} (--traps off follows them)")?;
-            write_patterns(f, &self.skipped)?;
+            write_patterns(f, &summary.skipped)?;
         }
         if !actions.is_empty() {
             let links: u64 = actions.values().sum();
@@ -205,8 +211,8 @@ impl Summary {
             writeln!(f, "    {pages} {pattern} ({primary} are not; they led to {led_to} other pages)")?;
             writeln!(f, "      --exclude '{exclude}' --fresh leaves them out")?;
         }
-        let is_single_page = self.urls == 1 && self.ok == 1 && skips.is_empty() && shells == 0;
-        if is_single_page && self.rules.is_empty() && !self.already_finished {
+        let is_single_page = summary.urls == 1 && summary.ok == 1 && skips.is_empty() && shells == 0;
+        if is_single_page && summary.rules.is_empty() && !summary.already_finished {
             writeln!(
                 f,
                 "  the seed links to no other page; if the site has a sitemap, add /sitemap.xml as a seed"
@@ -224,18 +230,18 @@ impl Summary {
                 "  URLs over their host's budget: {over_host_budget} (run again with a higher limit to fetch them)"
             )?;
         }
-        if given_up > 0 && !self.no_seed_reached() {
+        if given_up > 0 && !summary.no_seed_reached() {
             let condition = if over_host_budget > 0 { ", if their host has budget left" } else { "" };
             writeln!(f, "  --retry-failed retries the URLs that were given up{condition}")?;
         }
         // The counts are those of this run.
-        for (name, counts) in self.rules.iter().filter(|_| !self.already_finished) {
+        for (name, counts) in summary.rules.iter().filter(|_| !summary.already_finished) {
             writeln!(f, "  {}", items::describe(name, counts))?;
         }
-        if !self.rules.is_empty() {
-            writeln!(f, "  items: {}", self.out.join(items::FILE).display())?;
+        if !summary.rules.is_empty() {
+            writeln!(f, "  items: {}", summary.out.join(items::FILE).display())?;
         }
-        write!(f, "  records: {}", self.out.join("pages.jsonl").display())
+        write!(f, "  records: {}", summary.out.join("pages.jsonl").display())
     }
 }
 
