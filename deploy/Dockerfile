@@ -1,4 +1,4 @@
-# From the repository's root: docker build -f deploy/Dockerfile -t dolomedes:0.1.2 .
+# From the repository's root: docker build -f deploy/Dockerfile -t dolomedes:0.1.3 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

@@ -1,4 +1,4 @@
-"""Data written by 0.1.1, the release of cluster version 4, opens and continues. `tests/fixtures/make.py` says what it holds.
+"""Data written by the releases of cluster versions 4 and 5 opens and continues. `tests/fixtures/make.py` says what it holds.
 
 The tests of earlier releases are in `tests/tests/suite/upgrade.rs`.
 """
@@ -40,8 +40,13 @@ def shop():
         yield shop
 
 
-def unpack(name):
-    subprocess.run(["tar", "-xmf", ROOT / "tests/fixtures/version-4" / name], check=True)
+@pytest.fixture(params=[4, 5])
+def version(request):
+    return request.param
+
+
+def unpack(version, name):
+    subprocess.run(["tar", "-xmf", ROOT / f"tests/fixtures/version-{version}" / name], check=True)
 
 
 def lines(path):
@@ -68,8 +73,8 @@ def assert_two_rounds(out, repeated=()):
         assert_items_follow_the_shop(out, rule)
 
 
-def test_a_killed_recrawl_finishes_its_round(shop):
-    unpack("crawl.tar.gz")
+def test_a_killed_recrawl_finishes_its_round(shop, version):
+    unpack(version, "crawl.tar.gz")
     out = Path("out")
     assert len(lines(out / "pages.jsonl")) < 1 + len(FIRST_EDITION) + len(BEFORE_THE_KILL), "some records must be in the spool only"
     flags = ["--refresh", "--rules", "rules.yaml", "--warc", "--sink", "csv", "--sink", "parquet?interval=1s", "--strict"]
@@ -84,8 +89,8 @@ def test_a_killed_recrawl_finishes_its_round(shop):
     assert Counter((row["sku"], row["price"]) for row in offers) == Counter([*FIRST_EDITION.items(), *SECOND_EDITION.items()])
 
 
-def test_a_killed_spider_yields_each_item_of_its_round_once(shop, monkeypatch):
-    unpack("spider.tar.gz")
+def test_a_killed_spider_yields_each_item_of_its_round_once(shop, version, monkeypatch):
+    unpack(version, "spider.tar.gz")
     monkeypatch.setenv("PYTHONPATH", str(ROOT / "node/python"))
     items = json_lines(Child(sys.executable, "spider.py", shop.proxy).finish().stdout)
     # The listing is not read again, so the callback and the carried prices come from the stored requests.
@@ -121,18 +126,44 @@ def assert_job_continues(cluster, shop):
     assert_two_good_copies(cluster)
 
 
-def test_a_scheduled_job_keeps_its_times_and_copies(shop):
-    unpack("cluster.tar.gz")
+def assert_pruned_job_continues(cluster, shop):
+    cluster("job", "export", "pruned", "--out", "pruned")
+    assert content(SimpleNamespace(out=Path("pruned"))) == content(SimpleNamespace(out=Path("expected/pruned")))
+    cluster("job", "copies", "pruned", "--verify")
+
+    cluster("job", "update", "pruned", "--proxy", shop.proxy)
+    cluster("job", "refresh", "pruned", "--wait", "--strict")
+    items = json_lines(cluster("job", "items", "pruned", "--rule", "product").stdout)
+    assert sorted((item["data"]["sku"], item["data"]["price"]) for item in items) == sorted(SECOND_EDITION.items())
+
+
+def test_a_scheduled_job_keeps_its_times_and_copies(shop, version):
+    unpack(version, "cluster.tar.gz")
     cluster = ShopCluster(1, data=Path("first"))
     cluster.nodes.append(Node("--join", cluster.nodes[0].address, data=Path("second")))
     assert_two_good_copies(cluster)
     assert_job_is_as_released(cluster)
     assert_job_continues(cluster, shop)
+    if version >= 5:
+        assert_pruned_job_continues(cluster, shop)
 
 
-def test_a_snapshot_restores_its_results_and_fetches_nothing_again(shop):
-    unpack("snapshot.tar.gz")
+def test_a_snapshot_restores_its_results_and_fetches_nothing_again(shop, version):
+    unpack(version, "snapshot.tar.gz")
     dolomedes("snapshot", "restore", "latest", "--from", "snapshot", "--data-dir", "restored", "--insecure").finish()
     cluster = ShopCluster(2, data=Path("restored"))
     assert_job_is_as_released(cluster)
     assert_job_continues(cluster, shop)
+    if version >= 5:
+        assert_pruned_job_continues(cluster, shop)
+
+
+def test_a_download_is_updated_and_keeps_the_users_files(shop):
+    unpack(5, "download.tar.gz")
+    Path("copy/p/g.html").write_text("Edited")
+    dolomedes("download", URL, *shop.flags(), "--out", "copy", "--strict").finish()
+    assert ("/p/a", 304) in shop.visits
+    pages = {path.stem: path.read_text() for path in Path("copy/p").iterdir()}
+    assert pages.pop("g") == "Edited"
+    assert pages.keys() == SECOND_EDITION.keys()
+    assert all(f"<b>{price}</b>" in pages[sku] for sku, price in SECOND_EDITION.items())

@@ -4,17 +4,16 @@ use std::{
     collections::{BTreeMap, HashMap},
     fmt,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::records::{JsonLines, Record, hash};
-
-/// After this time, a diff is no longer the shortest possible.
-const DIFF_TIMEOUT: Duration = Duration::from_secs(2);
+use super::{
+    diff,
+    records::{JsonLines, Record, hash},
+};
 
 /// One item or page that differs.
 #[derive(Serialize)]
@@ -224,7 +223,9 @@ impl Round {
                 (Some(_), false) => ("gone", None),
                 (Some(old), true) => match old.content.zip(new.content) {
                     Some((old, new)) if old == new => continue,
-                    texts => ("changed", texts.map(|(old, new)| diff(&(old + "\n"), &(new + "\n")))),
+                    texts => {
+                        ("changed", texts.map(|(old, new)| diff::of_pages(&(old + "\n"), &(new + "\n"))))
+                    }
                 },
             };
             visit(Change {
@@ -239,15 +240,6 @@ impl Round {
         }
         Ok(())
     }
-}
-
-fn diff(old: &str, new: &str) -> String {
-    similar::TextDiff::configure()
-        .timeout(DIFF_TIMEOUT)
-        .diff_lines(old, new)
-        .unified_diff()
-        .context_radius(1)
-        .to_string()
 }
 
 fn differences(old: &Item, new: &Item) -> BTreeMap<String, Field> {

@@ -5,6 +5,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod changes;
+pub mod diff;
 mod linkers;
 pub mod pages;
 mod records;

@@ -16,7 +16,6 @@ use dolomedes_rules::{Problem, RequestRecord};
 use dolomedes_sink::{archive::MAX_BODY, sink::files_below};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use similar::TextDiff;
 use url::Url;
 
 use super::{Report, pages, trial};
@@ -159,7 +158,7 @@ pub(super) async fn test(args: &TestArgs) -> anyhow::Result<(Report, bool)> {
         };
         let (expected, got) =
             compare.await.with_context(|| format!("in `{}`", path.display())).map_err(Usage)?;
-        let diff = TextDiff::from_lines(&expected, &got).unified_diff().header("expected", "got").to_string();
+        let diff = dolomedes_report::diff::of_files("expected", &expected, "got", &got);
         let state = match (expected == got, args.update) {
             (true, _) => "ok",
             (false, true) => write(path, got.as_bytes()).map(|()| "updated")?,

@@ -6,7 +6,6 @@ use dolomedes_items::{RuleVersion, version_id};
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_server::jobs::rules::Versions;
 use serde_json::json;
-use similar::TextDiff;
 
 use super::Report;
 use crate::cli::to::To;
@@ -72,7 +71,7 @@ impl History {
     pub(super) fn diff(&self, old: Option<&str>, new: Option<&str>) -> anyhow::Result<Report> {
         let (old, new) = (self.find(old, 1)?, self.find(new, 0)?);
         let (old_id, new_id) = (version_id(old), version_id(new));
-        let diff = TextDiff::from_lines(old, new).unified_diff().header(&old_id, &new_id).to_string();
+        let diff = dolomedes_report::diff::of_files(&old_id, old, &new_id, new);
         Ok((diff.clone(), json!({"old": old_id, "new": new_id, "diff": diff})))
     }
 }

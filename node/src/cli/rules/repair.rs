@@ -17,7 +17,6 @@ use dolomedes_options::{NetworkOptions, redact, units};
 use dolomedes_rules::{Request, Sample, bound::Bound};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use similar::TextDiff;
 use url::Url;
 
 use super::{
@@ -170,6 +169,6 @@ pub(super) async fn run(args: &RepairArgs, exit: &mut Exit) -> anyhow::Result<Re
         written.with_context(|| format!("cannot write `{}`", path.display()))?;
     }
     let name = args.rules.display().to_string();
-    let diff = TextDiff::from_lines(old, new).unified_diff().header(&name, &name).to_string();
+    let diff = dolomedes_report::diff::of_files(&name, old, &name, new);
     Ok((diff.clone(), json!({"rules": new, "diff": diff, "fields": results})))
 }
