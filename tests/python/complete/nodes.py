@@ -1,9 +1,12 @@
 """A node whose network fails loses its hosts to another, but a site's own refusal binds them all."""
 
+import itertools
+from collections import Counter
+
 import pytest
 
 from complete.notices import article, front
-from kit import NOT_FOUND, Cluster, Response, Site, html, redirect
+from kit import NOT_FOUND, Cluster, Response, Site, html, redirect, wait_for
 from render.harness import LOCAL, json_lines, rule_file
 
 
@@ -36,6 +39,26 @@ def test_another_node_gets_the_pages_and_health_names_the_first(lie):
     assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 120
     problems = web.cluster.json("cluster", "health")["problems"]
     assert [(it["kind"], it["nodes"]) for it in problems] == [("fetch", [web.victim.id])]
+
+
+class Portal(Web):
+    """The victim knows the real robots.txt of one site, as it does after taking that host over from a sound node."""
+
+    def __init__(self):
+        self.arrivals = itertools.count()
+        super().__init__(12, self.portal, "--rules", rule_file(TITLES))
+
+    def portal(self, _):
+        if next(self.arrivals):
+            return redirect("http://portal.example/")
+        wait_for("three other sites to fail", lambda: sum(n > 1 for n in Counter(it.url for it in self.site.requests("/robots.txt")).values()) >= 3)
+        return NOT_FOUND
+
+
+def test_a_portal_that_robots_txt_has_shown_is_recognised_in_pages():
+    web = Portal()
+    web.cluster("job", "wait", "a", "--strict")
+    assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 60
 
 
 def test_one_sites_ban_is_not_tried_from_another_node():

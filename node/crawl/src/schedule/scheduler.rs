@@ -486,6 +486,9 @@ impl HostScheduler {
         // A portal may redirect to a name that does not resolve.
         let is_cut_short = redirected && verdict.failures() > 0;
         host.robots = Robots::Known(verdict);
+        if is_cut_short {
+            self.review_robots_redirect(id);
+        }
         self.review_reach(id, if is_cut_short { FetchResult::Failed } else { result }, now);
         self.reclassify(id, now);
         self.take_signal(id, signal, now);

@@ -32,6 +32,10 @@ const ALONE_MS: u64 = 60_000;
 /// The hold of a host that is declined, so that it does not come back at once.
 const DECLINED_HOLD_MS: u64 = 200;
 
+fn site_of(url: &Url) -> &str {
+    registrable_domain(url).or(url.host_str()).unwrap_or_default()
+}
+
 impl HostScheduler {
     /// Enables referrals, for the node with this number.
     pub(crate) fn set_node(&mut self, node: u64) {
@@ -45,6 +49,16 @@ impl HostScheduler {
     pub(crate) fn handle_robots_answer(&mut self, id: HostId, answer: Option<Answer>) {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.session.doubts.referrals.robots_answer = answer.map(|answer| answer.hash);
+        }
+    }
+
+    /// Counts a host whose robots.txt has redirected to a place that does not answer. None of its pages is requested, so
+    /// this is the only sign of a portal, which hosts with a known robots.txt then run into.
+    pub(super) fn review_robots_redirect(&mut self, id: HostId) {
+        let Some(host) = self.hosts.get(&id) else { return };
+        let Some(answer) = host.session.doubts.referrals.robots_answer else { return };
+        if let Ok(origin) = Url::parse(&String::from_utf8_lossy(&host.lease.key)) {
+            self.filter.on_blanket_answer(site_of(&origin), answer, None);
         }
     }
 
@@ -166,8 +180,7 @@ impl HostScheduler {
             self.filter.on_answer(answer.hash);
             return false;
         }
-        let site = registrable_domain(url).or(url.host_str()).unwrap_or_default();
-        if !self.filter.on_blanket_answer(site, answer.hash, page) {
+        if !self.filter.on_blanket_answer(site_of(url), answer.hash, page) {
             return false;
         }
         if !self.may_refer(now) && !std::mem::replace(&mut self.filter.has_other_answers, true) {
