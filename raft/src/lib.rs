@@ -8,6 +8,7 @@ pub mod group;
 #[doc(hidden)]
 pub mod shards;
 pub mod stamp;
+mod thread_safe;
 pub mod timer;
 pub mod version;
 

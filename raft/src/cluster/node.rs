@@ -131,6 +131,8 @@ pub struct ClusterNode {
     runtime: Mutex<Option<Runtime>>,
 }
 
+crate::thread_safe!(ClusterNode { shared, dir, background, runtime });
+
 pub(super) struct Shared {
     pub(super) number: u64,
     pub(super) cluster: u128,
@@ -178,6 +180,37 @@ pub(super) struct Shared {
     /// The node config at startup.
     pub(super) config: NodeConfig,
 }
+
+crate::thread_safe!(Shared {
+    number,
+    cluster,
+    groups,
+    peers,
+    paths,
+    findings,
+    summary,
+    options,
+    heartbeats,
+    arbiter,
+    life,
+    infos,
+    draining,
+    closing,
+    directory,
+    removed,
+    picture,
+    leaders,
+    outside,
+    spread,
+    has_discarded,
+    forwarded,
+    views,
+    disk_hangs,
+    stop_reason,
+    rocks,
+    floor,
+    config
+});
 
 impl ClusterNode {
     /// Opens the node in `dir`. Returns once its storage is verified and its groups are running, without waiting for

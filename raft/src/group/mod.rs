@@ -166,6 +166,8 @@ pub struct Group {
     inner: Arc<Inner>,
 }
 
+crate::thread_safe!(Group { inner });
+
 struct Inner {
     lease: Duration,
     raft: Consensus,

@@ -60,6 +60,8 @@ pub struct Api {
     authority: Option<Arc<Authority>>,
 }
 
+dolomedes_raft::thread_safe!(Api { node, supervisor, store, jobs, timetable, rpc, wakes, authority });
+
 impl Api {
     /// Connects the parts. With an `authority`, calls are authenticated.
     pub fn new(

@@ -53,6 +53,8 @@ pub struct Store {
     pub(crate) copying: copies::State,
 }
 
+dolomedes_raft::thread_safe!(Store { node, jobs, rpc, writers, dir, copying });
+
 impl Store {
     pub(crate) fn open(jobs: Arc<Catalog>, rpc: Arc<Forwarder>, writers: Arc<dyn Writers>) -> Self {
         let dir = jobs.node.dir().path().join("jobs");

@@ -64,6 +64,8 @@ pub struct Supervisor {
     shards: shards::Shards,
 }
 
+dolomedes_raft::thread_safe!(Supervisor { node, jobs, store, clock, policy, table, roster, fitness, shards });
+
 impl Supervisor {
     pub(crate) fn new(store: Arc<Store>, table: Arc<Table>, clock: Clock, policy: Policy) -> Self {
         let jobs = store.jobs.clone();

@@ -99,6 +99,23 @@ pub struct Api {
     webhooks: Option<AbortOnDropHandle<()>>,
 }
 
+dolomedes_raft::thread_safe!(Api {
+    services,
+    node,
+    dialect,
+    clear_text_hosts,
+    defaults,
+    ca,
+    expire_after,
+    policy,
+    scraper,
+    browser,
+    requests,
+    watchers,
+    downloads,
+    webhooks
+});
+
 impl Api {
     /// An API that calls the gRPC `services`, and renders with the browsers of `node_policy`.
     pub fn new(
