@@ -62,6 +62,10 @@ struct DrillArgs {
     /// Number of times to run the steps. Defaults to the plan's `rounds`.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rounds: Option<u32>,
+    /// The clients' pause between operations, in milliseconds. Raise it for a lighter load. Defaults to the plan's
+    /// `think-ms`, or 4.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=1_000))]
+    think_ms: Option<u64>,
     /// Random seed for the sites crawled during the drill.
     #[arg(long, value_name = "S", default_value_t = 1)]
     seed: u64,
@@ -127,6 +131,9 @@ fn drills(args: &DrillArgs, out: &mut impl std::io::Write) -> ExitCode {
     }
     if args.show {
         return code(chosen.iter().try_for_each(|plan| write!(out, "{}", plan.text)).map(|()| true));
+    }
+    for plan in &mut chosen {
+        plan.think_ms = args.think_ms.unwrap_or(plan.think_ms);
     }
     if let Some(binary) = &args.old_binary {
         chosen.iter_mut().for_each(|plan| plan.set_old_binary(binary));

@@ -1,15 +1,15 @@
 //! Simulated clusters keep every promise, are deterministic, and detect planted bugs.
 
-use std::{ops::RangeInclusive, process::Command};
+use std::process::Command;
 
 use dolomedes_chaos::{
     cluster::{self, Coverage, Layout, Sabotage, ShardBug},
     shrink::{Faults, shrink},
 };
 
-/// Enough for everything to happen.
-const SEEDS: u64 = 40;
-const LONG_SEEDS: u64 = 200;
+/// How many seeds of a layout run, unless they are long tests.
+const MIN_SEEDS: u64 = 3;
+const MAX_SEEDS: u64 = 40;
 
 /// The faults and rare paths that the seeds must cover.
 const REQUIRED_COVERAGE: [&str; 27] = [
@@ -42,121 +42,96 @@ const REQUIRED_COVERAGE: [&str; 27] = [
     "lost records",
 ];
 
+const PLACEMENT_COVERAGE: [&str; 6] =
+    ["added nodes", "drains", "changes of voters", "deleted replicas", "refilled replicas", "replaced nodes"];
+const WIDE_AREA_COVERAGE: [&str; 1] = ["nodes that only dial out"];
+const SHARDS_COVERAGE: [&str; 5] = [
+    "deliveries",
+    "lowered grants",
+    "budgets that were used up",
+    "ends that came too early",
+    "changes of voters",
+];
+const JOBS_COVERAGE: [&str; 9] = [
+    "lost wake-ups",
+    "jobs that woke",
+    "polls without a free slot",
+    "refreshes",
+    "scheduled rounds",
+    "deliveries",
+    "local listings",
+    "local claims",
+    "kills",
+];
+
+#[allow(clippy::unwrap_used, reason = "it is the body of tests")]
+fn check_seed(layout: Layout, seed: u64) -> cluster::SimResult {
+    let ended = cluster::run_layout(layout, seed, Sabotage::None, &Faults::default()).unwrap();
+    let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
+    assert_eq!(ended.violation, None, "seed {seed} of {layout:?}:\n{tail}");
+    ended
+}
+
+/// Runs seeds until everything in `required` has happened.
+fn check_until_covered(layout: Layout, required: &[&str]) {
+    let (mut coverage, mut missing) = (Coverage::default(), required.to_vec());
+    for seed in 1..=MAX_SEEDS {
+        let ended = check_seed(layout, seed);
+        if seed == 1 {
+            assert!(ended.story == check_seed(layout, seed).story, "the trace is not deterministic");
+        }
+
+        coverage.add(&ended.coverage);
+        missing.retain(|what| !coverage.0.contains_key(what));
+        if missing.is_empty() && seed >= MIN_SEEDS {
+            return;
+        }
+    }
+    panic!("there were no {missing:?}: {coverage}");
+}
+
 #[test]
 fn the_promises_are_kept() {
-    check_seeds(1..=SEEDS);
+    check_until_covered(Layout::OneGroup, &REQUIRED_COVERAGE);
+}
+
+#[test]
+fn groups_that_move_keep_the_promises() {
+    check_until_covered(Layout::Spread, &PLACEMENT_COVERAGE);
+}
+
+#[test]
+fn distant_nodes_keep_the_promises() {
+    check_until_covered(Layout::WideArea, &WIDE_AREA_COVERAGE);
+}
+
+#[test]
+fn shards_keep_the_promises() {
+    check_until_covered(Layout::Shards, &SHARDS_COVERAGE);
+}
+
+#[test]
+fn no_job_stalls() {
+    check_until_covered(Layout::Jobs, &JOBS_COVERAGE);
 }
 
 #[test]
 #[ignore = "runs with `tests/run --long`"]
 fn the_promises_are_kept_for_further_seeds() {
-    check_seeds(SEEDS + 1..=LONG_SEEDS);
-}
-
-#[allow(clippy::unwrap_used, reason = "it is the body of two tests")]
-fn check_seeds(seeds: RangeInclusive<u64>) {
-    let mut coverage = Coverage::default();
-    for seed in seeds {
-        let ended = cluster::run(seed, Sabotage::None).unwrap();
-        let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
-        assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
-        coverage.add(&ended.coverage);
+    for (layout, last) in
+        [(Layout::OneGroup, 200), (Layout::Spread, 25), (Layout::WideArea, 10), (Layout::Shards, 10)]
+    {
+        for seed in MIN_SEEDS + 1..=last {
+            check_seed(layout, seed);
+        }
     }
-    for what in REQUIRED_COVERAGE {
-        assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
-    }
-}
-
-#[test]
-fn groups_that_move_keep_the_promises() {
-    let run = |seed| cluster::run_layout(Layout::Spread, seed, Sabotage::None, &Faults::default()).unwrap();
-    let mut coverage = Coverage::default();
-    for seed in 1..=25 {
-        let ended = run(seed);
-        let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
-        assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
-        coverage.add(&ended.coverage);
-        assert!(seed > 1 || ended.story == run(seed).story, "the trace is not deterministic");
-    }
-    for what in [
-        "added nodes",
-        "drains",
-        "changes of voters",
-        "deleted replicas",
-        "refilled replicas",
-        "replaced nodes",
-    ] {
-        assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
-    }
-}
-
-#[test]
-fn distant_nodes_keep_the_promises() {
-    let mut coverage = Coverage::default();
-    for seed in 1..=10 {
-        let ended = cluster::run_layout(Layout::WideArea, seed, Sabotage::None, &Faults::default()).unwrap();
-        assert_eq!(ended.violation, None, "seed {seed}");
-        coverage.add(&ended.coverage);
-    }
-    assert!(coverage.0.contains_key("nodes that only dial out"), "{coverage}");
-}
-
-#[test]
-fn shards_keep_the_promises() {
-    let run = |seed| cluster::run_layout(Layout::Shards, seed, Sabotage::None, &Faults::default()).unwrap();
-    let mut coverage = Coverage::default();
-    for seed in 1..=10 {
-        let ended = run(seed);
-        let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
-        assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
-        coverage.add(&ended.coverage);
-        assert!(seed > 1 || ended.story == run(seed).story, "the trace is not deterministic");
-    }
-    for what in [
-        "deliveries",
-        "lowered grants",
-        "budgets that were used up",
-        "ends that came too early",
-        "changes of voters",
-    ] {
-        assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
-    }
-}
-
-#[test]
-fn no_job_stalls() {
-    check_jobs(1..=8);
 }
 
 #[test]
 #[ignore = "runs with `tests/run --long`"]
 fn no_job_stalls_for_1000_seeds() {
-    check_jobs(1..=1_000);
-}
-
-#[allow(clippy::unwrap_used, reason = "it is the body of two tests")]
-fn check_jobs(seeds: RangeInclusive<u64>) {
-    let run = |seed| cluster::run_layout(Layout::Jobs, seed, Sabotage::None, &Faults::default()).unwrap();
-    let mut coverage = Coverage::default();
-    for seed in seeds {
-        let ended = run(seed);
-        let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
-        assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
-        coverage.add(&ended.coverage);
-        assert!(seed > 1 || ended.story == run(seed).story, "the trace is not deterministic");
-    }
-    for what in [
-        "lost wake-ups",
-        "jobs that woke",
-        "polls without a free slot",
-        "refreshes",
-        "scheduled rounds",
-        "deliveries",
-        "local listings",
-        "local claims",
-        "kills",
-    ] {
-        assert!(coverage.0.contains_key(what), "there were no {what}: {coverage}");
+    for seed in 1..=1_000 {
+        check_seed(Layout::Jobs, seed);
     }
 }
 
@@ -185,9 +160,7 @@ fn regression_seeds_pass() {
         [("cluster ", Layout::OneGroup), ("placement ", Layout::Spread), ("shards ", Layout::Shards)]
     {
         for line in include_str!("../seeds.txt").lines().filter_map(|line| line.strip_prefix(kind)) {
-            let seed = line.split(' ').next().unwrap().parse().unwrap();
-            let ended = cluster::run_layout(layout, seed, Sabotage::None, &Faults::default()).unwrap();
-            assert_eq!(ended.violation, None, "{kind}{line}");
+            check_seed(layout, line.split(' ').next().unwrap().parse().unwrap());
         }
     }
 }

@@ -12,11 +12,11 @@ use serde_json::Value;
 /// Longer than a drill's own limits, after which it prints the cause and the nodes' logs.
 const TIMEOUT: Duration = Duration::from_secs(540);
 
-/// Runs one round of a drill and returns its report.
+/// Runs one round of a drill under a light load, and returns its report.
 #[track_caller]
 fn drill(args: &[&str]) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dolomedes-chaos"));
-    command.args(["drill", "--rounds", "1", "--json"]).args(args);
+    command.args(["drill", "--rounds", "1", "--think-ms", "50", "--json"]).args(args);
     let finished = Process::start(command).wait(TIMEOUT);
     let report = finished.stdout.lines().last().and_then(|line| serde_json::from_str(line).ok());
     report.unwrap_or_else(|| panic!("{}", finished.diagnostics()))

@@ -17,6 +17,7 @@ EXIT_SECONDS = 10
 
 def pytest_addoption(parser):
     parser.addoption("--site", metavar="URL", help="compare the API with `crawl` on this loopback site instead")
+    parser.addoption("--cases", choices=["first", "others"], help="run only the first case of each test, or only the others")
 
 
 def pytest_configure(config):
@@ -32,10 +33,27 @@ def pytest_configure(config):
 def pytest_collection_modifyitems(config, items):
     has_site = bool(config.getoption("site"))
     items[:] = [item for item in items if item.name.startswith("test_site_") == has_site]
+    if cases := config.getoption("cases"):
+        first = {}
+        for item in items:
+            first.setdefault(item.nodeid.partition("[")[0], item)
+        items[:] = [item for item in items if (first[item.nodeid.partition("[")[0]] is item) == (cases == "first")]
     if has_site:
         for item in items:
             # They have a deadline of their own, which suits a large site.
             item.add_marker(pytest.mark.timeout(0))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Appends the test's CPU time to $TEST_CPU_LOG, as tests/record-cpu does for a Rust test."""
+    before = os.times()
+    result = yield
+    user, system, children_user, children_system, elapsed = (new - old for new, old in zip(os.times(), before))
+    if log := os.environ.get("TEST_CPU_LOG"):
+        with open(log, "a") as file:
+            file.write(f"{user + children_user:.2f} {system + children_system:.2f} {elapsed:.2f} python {item.nodeid}\n")
+    return result
 
 
 def running_nodes():

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// The polling interval.
+/// The shortest and the longest pause between two looks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
@@ -60,13 +61,20 @@ pub fn eventually<T, S: Debug>(what: &str, deadline: Duration, look: impl FnMut(
 /// On [`interrupt`].
 #[track_caller]
 pub fn within<T, S>(deadline: Duration, mut look: impl FnMut() -> Result<T, S>) -> Result<T, S> {
-    let until = Instant::now() + deadline;
+    let begun = Instant::now();
     loop {
+        let asked = Instant::now();
         match look() {
-            Err(_) if Instant::now() < until => pause(CHECK_INTERVAL),
+            Err(_) if begun.elapsed() < deadline => pause(interval(asked.elapsed(), begun.elapsed())),
             found => return found,
         }
     }
+}
+
+/// The pause after a look that has taken `cost`. A look that runs a command would otherwise keep a core busy for the whole
+/// wait. The pause grows with the time `waited`, so that a short wait still ends promptly.
+fn interval(cost: Duration, waited: Duration) -> Duration {
+    (8 * cost).min(waited / 4).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL)
 }
 
 #[cfg(test)]
@@ -81,6 +89,16 @@ mod tests {
             if looks == 3 { Ok(looks) } else { Err(looks) }
         });
         assert_eq!(found, 3);
+    }
+
+    #[test]
+    fn only_an_expensive_look_in_a_long_wait_is_slowed_down() {
+        for (cost, waited, expected) in
+            [(0, 9_000, 10), (30, 30, 10), (30, 400, 100), (30, 9_000, 240), (900, 9_000, 400)]
+        {
+            let [cost, waited, expected] = [cost, waited, expected].map(Duration::from_millis);
+            assert_eq!(interval(cost, waited), expected, "{cost:?} after {waited:?}");
+        }
     }
 
     #[test]

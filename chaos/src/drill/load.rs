@@ -38,8 +38,6 @@ const PRODUCERS: u32 = 2;
 const CONSUMERS: u32 = 3;
 const LOCKERS: u32 = 3;
 const WRITERS: u32 = 4;
-/// The pause between operations, which keeps the CPU from becoming the bottleneck.
-const THINK_TIME: Duration = Duration::from_millis(4);
 /// Name suffixes of the queues outside the steady workload.
 const FLOOD: &str = "flood";
 const STORM: &str = "storm";
@@ -55,6 +53,8 @@ pub(super) struct Shared {
     client: Client,
     /// The name of the queue, lock and checkpoint, and the prefix of the keys.
     name: String,
+    /// Each client's pause between operations.
+    think_time: Duration,
     begun: Instant,
     events: Events,
     stop: AtomicBool,
@@ -178,12 +178,23 @@ impl Load {
         client: Client,
         (begun, events): (Instant, Events),
         name: String,
+        think_time: Duration,
     ) -> Result<Self, ClientError> {
         client.create_queue(&name, QueueRules::default()).await?;
         let (stop, late, storms) = (AtomicBool::default(), AtomicBool::default(), AtomicBool::default());
         let (acknowledged, gave_up) = (Mutex::default(), Mutex::default());
-        let shared =
-            Arc::new(Shared { client, name, begun, events, stop, late, storms, acknowledged, gave_up });
+        let shared = Arc::new(Shared {
+            client,
+            name,
+            think_time,
+            begun,
+            events,
+            stop,
+            late,
+            storms,
+            acknowledged,
+            gave_up,
+        });
         let consuming = Arc::new(AtomicBool::new(true));
         let (mut workers, mut watching) = (JoinSet::new(), JoinSet::new());
         for number in 0..PRODUCERS {

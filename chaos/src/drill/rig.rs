@@ -113,7 +113,8 @@ impl Rig {
         // A random name avoids collisions on a cluster that is in use.
         let name = format!("drill-{:08x}", fastrand::u32(..));
         let events = Events::default();
-        let load = runtime.block_on(Load::start(client.clone(), (begun, events.clone()), name));
+        let think_time = Duration::from_millis(plan.think_ms);
+        let load = runtime.block_on(Load::start(client.clone(), (begun, events.clone()), name, think_time));
         let load = load.map_err(|error| Stop::Broken(format!("cannot start the workload: {error}")))?;
         runtime.spawn(leaders::watch(client.clone(), begun, events.clone()));
         // External nodes cannot reach a site on this machine's loopback interface.

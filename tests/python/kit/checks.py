@@ -7,14 +7,18 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 TIMEOUT = 90  # In seconds.
+MAX_INTERVAL = 0.4
 
 
 def wait_for(what: str, condition: Callable[[], T | None], timeout: float = TIMEOUT, interval: float = 0.05) -> T:
     """Returns the first true value of `condition`."""
-    deadline = time.monotonic() + timeout
+    begun = asked = time.monotonic()
     while not (value := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(interval)
+        cost, waited = time.monotonic() - asked, time.monotonic() - begun
+        assert waited < timeout, f"timed out waiting for {what}"
+        # A condition that runs a command would otherwise keep a core busy for the whole wait.
+        time.sleep(max(interval, min(8 * cost, waited / 4, MAX_INTERVAL)))
+        asked = time.monotonic()
     return value
 
 

@@ -252,9 +252,20 @@ recipes! {
 }
 
 #[test]
+fn recipes_run_on_three_nodes_through_a_kill_needs_python() {
+    run_on_three_nodes(&["catalog", "members"], 100);
+}
+
+#[test]
+#[ignore = "runs with `tests/run --long`"]
 fn all_recipes_run_on_three_nodes_through_a_kill_needs_python() {
+    run_on_three_nodes(&RECIPES, 400);
+}
+
+/// Kills the leader of `catalog` after so many requests.
+fn run_on_three_nodes(recipes: &[&str], requests: usize) {
     let (mut lab, sites) = (Lab::new(3), Sites::start());
-    for name in RECIPES {
+    for &name in recipes {
         let (rules, login) = (sites.rules(name), sites.block(&format!("{name}-login")));
         let mut args = vec!["job", "submit", "--name", name, "--rules", &rules, "--allow-net", "127.0.0.0/8"];
         args.extend(
@@ -264,12 +275,12 @@ fn all_recipes_run_on_three_nodes_through_a_kill_needs_python() {
         submit.env("SHOP_PASSWORD", PASSWORD);
         Process::start(submit).wait(DEADLINE).expect_code(0);
     }
-    sites.wait_for_requests(400);
+    sites.wait_for_requests(requests);
     let leader = lab.cluster.leader(lab.show("catalog").unwrap()["group"].as_u64().unwrap());
     lab.cluster.kill(leader);
     sites.wait_for_requests(sites.count("") + 1);
     lab.cluster.restart(leader);
-    for name in RECIPES {
+    for &name in recipes {
         let shown = lab.wait_for_state(name, "finished");
         let out = lab.dir.path().join(name);
         lab.job(&["wait", name]).expect_code(0);

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use dolomedes_netproto::wire::{ClientError, Session, v1};
 use tokio::time::sleep;
 
-use super::{ClientHistory, Kind, Shared, THINK_TIME};
+use super::{ClientHistory, Kind, Shared};
 use crate::history::locks::Guarded;
 
 const SESSION_TTL: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub(super) async fn hold(shared: Arc<Shared>, client: u32) -> Result<ClientHisto
         if released.is_ok() && turns.is_multiple_of(LATE) {
             writes.push(write(&shared, client, fence, true).await?);
         }
-        sleep(THINK_TIME).await;
+        sleep(shared.think_time).await;
     }
     Ok(ClientHistory::Locks(writes))
 }

@@ -14,7 +14,7 @@ use dolomedes_netproto::wire::{
 };
 use tokio::time::sleep;
 
-use super::{ClientHistory, Kind, Shared, THINK_TIME};
+use super::{ClientHistory, Kind, Shared};
 use crate::history::queue::{Completion, Counts, Delivery, History, Put};
 
 /// How long a message is leased; some consumers take longer.
@@ -70,7 +70,7 @@ pub(super) async fn produce(shared: Arc<Shared>, producer: u32) -> Result<Client
             shared.note(span.ended, Kind::Message);
         }
         history.puts.push(Put { number, span, acknowledged });
-        sleep(THINK_TIME).await;
+        sleep(shared.think_time).await;
     }
     Ok(ClientHistory::Queue(history))
 }

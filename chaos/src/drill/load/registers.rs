@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dolomedes_netproto::wire::{ClientError, Watch, v1};
 use tokio::time::sleep;
 
-use super::{Kind, Shared, THINK_TIME};
+use super::{Kind, Shared};
 use crate::history::{
     register::{Action, Op},
     watch::Change,
@@ -83,7 +83,7 @@ pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Cli
             Action::NotSwapped(_) => None,
         };
         history.ops.push((key, Op { span, action, answered }));
-        sleep(THINK_TIME).await;
+        sleep(shared.think_time).await;
     }
     Ok(super::ClientHistory::Registers(history))
 }

@@ -95,6 +95,9 @@ pub struct Plan {
     /// How many times the steps run, unless `--rounds` overrides it.
     #[serde(default = "once")]
     pub rounds: u32,
+    /// Each client's pause between operations, in milliseconds, unless `--think-ms` overrides it.
+    #[serde(default = "four")]
+    pub think_ms: u64,
     /// An existing cluster to use instead of starting one.
     #[serde(default)]
     pub on: Option<ExternalCluster>,
@@ -103,6 +106,10 @@ pub struct Plan {
 
 fn three() -> usize {
     3
+}
+
+fn four() -> u64 {
+    4
 }
 
 fn fifty() -> usize {

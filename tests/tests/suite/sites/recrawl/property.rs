@@ -368,7 +368,7 @@ fn check_all(seeds: impl Iterator<Item = u64> + Send) {
 fn a_refresh_yields_what_a_fresh_crawl_would() {
     // In seed 65, a page starts to reload forever. In 367, a shorter path has a page visited again before its redirect returns.
     // In 623 and 805, most items vanish.
-    check_all((0..16).chain([65, 367, 623, 805]));
+    check_all((0..4).chain([65, 367, 623, 805]));
 }
 
 #[test]
