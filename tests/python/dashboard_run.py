@@ -250,6 +250,16 @@ def delete_job(user: User) -> None:
     user.expect(card("Jobs"), "No jobs yet")
 
 
+def extract_products(user: User, site: str) -> None:
+    user.execute_script("location.hash = '#/new'")
+    user.enter("job", "typed")
+    user.enter("seeds", f"{site}/product/3")
+    user.choose("extract", "Products")
+    user.press("start")
+    user.open_tab("Items", "Items")
+    user.expect(card("Items"), "103")
+
+
 def test_the_dashboard_runs_a_crawl() -> None:
     site, downloads = shop().url(""), temporary_directory() / "downloads"
     server = Node("--allow-net", "127.0.0.1/32", "--delay", "0", "--browser", "none", command="serve")
@@ -265,5 +275,6 @@ def test_the_dashboard_runs_a_crawl() -> None:
         edit_job(user)
         download_items(user, site, downloads)
         delete_job(user)
+        extract_products(user, site)
         problems = [entry for entry in user.get_log("browser") if entry["source"] != "network"]
         assert not problems, f"script errors or CSP violations: {problems}"

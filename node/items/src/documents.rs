@@ -68,6 +68,7 @@ impl Reply {
         let [published, modified] = self.dates.clone();
         let language = self.content.as_deref().and_then(Metadata::detect_language);
         Metadata {
+            headline: self.title.clone(),
             description: self.subject.clone(),
             author: self.author.clone(),
             published,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dolomedes_rules::RuleCounts;
+use dolomedes_rules::{Extract, Profile, RuleCounts};
 
 /// Matching pages over which a rule's success rate is measured.
 const SAMPLE: u32 = 50;
@@ -33,14 +33,19 @@ struct Rule {
     best: u32,
     has_uncounted_items: bool,
     may_be_idle: bool,
+    /// Such a rule runs on every page, so its rate of success only follows the order of the crawl.
+    extract: Option<Extract>,
     duplicates: u64,
 }
 
 impl Health {
     /// Sets the rules of the current version.
-    pub fn set_rules<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+    pub fn set_rules<'a>(&mut self, profiles: impl IntoIterator<Item = &'a Profile>) {
         self.rules.values_mut().for_each(|rule| rule.active = false);
-        names.for_each(|name| self.rules.entry(name.to_owned()).or_default().active = true);
+        for profile in profiles {
+            let rule = self.rules.entry(profile.name.clone()).or_default();
+            (rule.active, rule.extract) = (true, profile.extract);
+        }
         if self.rules.len() > MAX_RULES {
             self.rules.retain(|_, rule| rule.active);
         }
@@ -121,7 +126,7 @@ impl Rule {
             return None;
         }
         let (best, now) = (self.best, self.successes);
-        let collapsed = best >= SAMPLE / 2 && now < best / 2;
+        let collapsed = self.extract.is_none() && best >= SAMPLE / 2 && now < best / 2;
         (self.sampled, self.successes, self.best) = (0, 0, if collapsed { now } else { best.max(now) });
         collapsed.then(|| format!(
             "rule `{name}` now succeeds on {now} of {SAMPLE} pages, down from {best}; check it with `dolomedes rules try`"
@@ -132,7 +137,7 @@ impl Rule {
         let RuleCounts { pages, items, empty, missing_required, .. } = self.counts;
         let symptom = match (pages, items) {
             _ if self.offered == 0 => return None,
-            _ if is_partial && pages < u64::from(SAMPLE) => return None,
+            _ if is_partial && (pages < u64::from(SAMPLE) || self.extract.is_some()) => return None,
             (_, 0) if self.has_uncounted_items => return None,
             (0, _) if self.may_be_idle => return None,
             (0, _) => Symptom::NoPage,
@@ -140,7 +145,7 @@ impl Rule {
             (_, 1..) if missing_required == items => Symptom::NoCompleteItem,
             _ => return None,
         };
-        Some(symptom.describe(name))
+        Some(symptom.describe(name, self.extract))
     }
 }
 
@@ -157,7 +162,10 @@ pub enum Symptom {
 
 impl Symptom {
     /// The warning for the rule with this name.
-    pub fn describe(self, name: &str) -> String {
+    pub fn describe(self, name: &str, extract: Option<Extract>) -> String {
+        if let (Self::NoItem, Some(extract)) = (self, extract) {
+            return format!("no {} has been found on any page; {}", extract.noun(), Extract::REMEDY);
+        }
         let problem = match self {
             Self::NoPage => "has matched no page; check its `match`",
             Self::NoItem => "has produced no item; check its selectors",
@@ -185,7 +193,7 @@ mod tests {
     }
 
     fn warnings_of(mut health: Health, runs: &[(usize, u64, u64)]) -> Vec<String> {
-        health.set_rules(["a"].into_iter());
+        health.set_rules([&Profile { name: "a".into(), ..Profile::default() }]);
         let mut warnings = health.count(&[]);
         for &(pages, items, missing_required) in runs {
             let page =

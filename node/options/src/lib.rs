@@ -9,6 +9,7 @@ pub mod clock;
 pub mod cron;
 pub mod declaration;
 pub mod document;
+mod extract;
 pub mod file;
 pub mod host_pattern;
 pub mod location;

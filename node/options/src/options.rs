@@ -6,9 +6,9 @@
 
 use std::{net::IpAddr, path::PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, builder::PossibleValuesParser};
 use dolomedes_document::{url::scope::ScopeKind, usage::Purpose};
-use dolomedes_rules::{ContentFormat, RenderMode};
+use dolomedes_rules::{ContentFormat, Extract, RenderMode};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -334,6 +334,9 @@ options! {
     #[serde(deserialize_with = "units::de::bytes")]
     spool_size: Option<u64> [since 2],
 
+    /// Extract an item of this kind from each page that is one, without rules; `auto` takes any kind
+    #[arg(long, value_name = "KIND", value_parser = PossibleValuesParser::new(Extract::names()), help_heading = "Extraction")]
+    extract: Option<String> [since 6],
     /// Extract items into OUT/items.jsonl with this YAML rule file; `crawl` reloads it when it changes
     #[arg(long, value_name = "FILE", help_heading = "Extraction")]
     rules: Option<PathBuf> [since 2],

@@ -20,6 +20,7 @@ pub fn of_value(option: String, value: &serde_json::Value) -> Option<(u32, Strin
     match (option.as_str(), value.as_str()) {
         ("http", Some(value @ ("3" | "tcp"))) => Some((2, format!("http {value}"))),
         ("rules-text", Some(text)) => match RuleSet::parse(text).map(|rules| rules.cluster_version()) {
+            Ok(6) => Some((6, "extract".to_owned())),
             Ok(version @ 3..) => {
                 Some((version, "rules with keys, selectors or types of this release".to_owned()))
             }

@@ -91,7 +91,7 @@ class Cluster:
         normal = normalize(options)
         if "rules" in normal:
             normal["rules-text"] = Path(normal.pop("rules")).read_text(encoding="utf-8-sig")
-        has_rules = "rules-text" in normal
+        has_rules = "rules-text" in normal or "extract" in normal
         spider = prepare(start, parse, callbacks, follow_only=follow_only, has_rules=has_rules, handler=handler)
         if spider.rules is not None:
             # The nodes' code counts, so an edit here must not make this another job.

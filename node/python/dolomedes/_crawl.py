@@ -259,7 +259,7 @@ def crawl(
     normal = normalize(options)
     if "-" in normal.get("sink", []) or "stdout" in normal.get("sink", []) or normal.get("seeds") == "-":
         raise ValueError("the standard input and output are not available here; iterate over the crawl instead")
-    has_rules = "rules" in normal or "rules-text" in normal
+    has_rules = not normal.keys().isdisjoint(["rules", "rules-text", "extract"])
     if "keep" in normal and "every" in normal:
         raise ValueError("keep rewrites the file that the loop reads, so it needs an end; use refresh=True in place of every")
     if in_process and "handler-workers" in normal:
@@ -291,7 +291,7 @@ def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptio
     with tempfile.TemporaryDirectory(prefix="dolomedes-") as directory:
         chosen: dict[str, Any] = {"content": "markdown", "metadata": True, "scope": "any", "no_sitemaps": True}
         chosen |= {"keep_tracking": True, "max_attempts": 2, "quiet": True, **options}
-        if parse is None and options.keys().isdisjoint(["rules", "rules_text", "config", "handler"]):
+        if parse is None and options.keys().isdisjoint(["rules", "rules_text", "extract", "config", "handler"]):
             parse = stand_in
         chosen.setdefault("in_process", "handler_workers" not in options)
         run = crawl(url, parse, out=f"{directory}/out", data_dir=f"{directory}/data", max_depth=0, **chosen)

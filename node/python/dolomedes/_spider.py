@@ -109,7 +109,7 @@ def prepare(
     if has_rules:
         if parse or requests or follow_only:
             raise TypeError(
-                "with a rule file, write `call`, `start` and `follow-only` there, and pass its functions as callbacks=[...]"
+                "with a rule file or `extract`, write `call`, `start` and `follow-only` in a rule file, and pass its functions as callbacks=[...]"
             )
         return Spider(seeds, requests, found, None)
     if not found.by_name:

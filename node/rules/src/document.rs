@@ -22,8 +22,12 @@ use super::{
     FileKind, Headers, Problem,
     body::Converted,
     budget::{Budget, MAX_OUTPUT, MAX_WORK},
+    content,
+    declared::{Address, Graph},
     embedded, html,
     json::{self, Embedded, Json, Projection},
+    shown::{Heading, Shown},
+    typed::Extract,
     xpath,
 };
 
@@ -148,6 +152,8 @@ impl<'a> Node<'a> {
 #[derive(Default)]
 pub(super) struct Storage<'a> {
     html: OnceCell<Html>,
+    /// `None` if arranging changes nothing.
+    arranged: OnceCell<Option<Html>>,
     xpath: OnceCell<Result<xpath::Document, String>>,
     json: json::Arenas<'a>,
     embedded: Arena<Embedded>,
@@ -185,6 +191,11 @@ pub(super) struct Document<'a> {
     pub today: Option<NaiveDate>,
     /// See [`html::Parsed::forms`].
     forms: OnceCell<Vec<html::FormRange>>,
+    graph: OnceCell<Graph<'a>>,
+    address: OnceCell<Address>,
+    shown: OnceCell<Shown<'a>>,
+    heading: OnceCell<Option<Heading<'a>>>,
+    typed_items: RefCell<Vec<(Extract, Option<&'a Value>)>>,
 }
 
 impl<'a> Document<'a> {
@@ -219,6 +230,11 @@ impl<'a> Document<'a> {
             notes: RefCell::default(),
             today: None,
             forms: OnceCell::new(),
+            graph: OnceCell::new(),
+            address: OnceCell::new(),
+            shown: OnceCell::new(),
+            heading: OnceCell::new(),
+            typed_items: RefCell::default(),
         }
     }
 
@@ -293,6 +309,40 @@ impl<'a> Document<'a> {
             }
             html
         })
+    }
+
+    /// The tree as a reader gets it; see [`content::arrange`]. Its nodes have the same ids.
+    pub(super) fn arranged(&self) -> &'a Html {
+        let arrange = || match content::arrange(self) {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(html) => Some(html),
+        };
+        self.storage.arranged.get_or_init(arrange).as_ref().unwrap_or_else(|| self.html())
+    }
+
+    pub(super) fn graph(&self) -> &Graph<'a> {
+        self.graph.get_or_init(|| Graph::read(self))
+    }
+
+    pub(super) fn address(&self) -> &Address {
+        self.address.get_or_init(|| Address::of(self))
+    }
+
+    pub(super) fn shown(&self) -> &Shown<'a> {
+        self.shown.get_or_init(|| Shown::of(self.arranged().tree.root()))
+    }
+
+    pub(super) fn heading(&self) -> Option<&Heading<'a>> {
+        self.heading.get_or_init(|| Heading::find(self.shown(), self.graph())).as_ref()
+    }
+
+    pub(super) fn typed_item(&self, extract: Extract) -> Option<&'a Value> {
+        if let Some((_, item)) = self.typed_items.borrow().iter().find(|(known, _)| *known == extract) {
+            return *item;
+        }
+        let item = extract.read(self).map(|item| self.storage.json.value(Cow::Owned(item)));
+        self.typed_items.borrow_mut().push((extract, item));
+        item
     }
 
     /// What the parser has noted about the forms in the tree of `node`.

@@ -392,6 +392,9 @@ impl<'a> Evaluator<'a> {
     }
 
     fn items(&self, rule: &Rule, root: &Node<'a>, page: &Variables<'_>, found: &mut Found) {
+        if rule.extract.is_some_and(|extract| self.document.typed_item(extract).is_none()) {
+            return;
+        }
         let mut position = 0;
         self.each(rule, &rule.within, root, &mut 0, &mut |enclosing, _| {
             let mut inherited = Outcome::default();

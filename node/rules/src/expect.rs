@@ -1,6 +1,6 @@
 //! `expect`: what a rule says about its pages, and about the items of a round.
 
-use super::{RuleSet, rule::Source};
+use super::{Extract, RuleSet, rule::Source};
 
 #[derive(Debug, Default)]
 pub(super) struct Expect {
@@ -20,6 +20,8 @@ pub struct Bounds {
     pub max_items: Option<u64>,
     /// By field, the lowest share of items that have a value, from 0 to 1.
     pub filled: Vec<(String, f64)>,
+    /// The fields that may never have a value. Only their loss is reported.
+    pub optional: Vec<&'static str>,
 }
 
 /// What a crawl needs to know to judge the results of a rule.
@@ -35,6 +37,8 @@ pub struct Profile {
     pub has_each: bool,
     /// Whether its items come from a function, so that `fields` may be empty.
     pub calls: bool,
+    /// Its `extract`. Such a rule runs on pages of every kind, so many are empty.
+    pub extract: Option<Extract>,
     /// Whether it has `expect.page`.
     pub checks_pages: bool,
     /// Those of its `expect`.
@@ -54,6 +58,7 @@ impl RuleSet {
                 key: rule.key.clone(),
                 has_each: !rule.each.is_empty() || rule.call.is_some(),
                 calls: rule.call.is_some(),
+                extract: rule.extract,
                 checks_pages: !rule.expect.page.is_empty(),
                 bounds: rule.expect.bounds.clone(),
             });

@@ -108,12 +108,15 @@ pub(super) fn prune(html: &mut Html) -> bool {
 }
 
 /// The value of an attribute. Unlike scraper's method, this does not intern `name` under a global lock.
+#[inline]
 pub(super) fn attribute<'a>(node: &'a Node, name: &str) -> Option<&'a str> {
-    let found = node.as_element()?.attrs.iter().find(|(key, _)| {
+    for (key, value) in &node.as_element()?.attrs {
         let local = key.prefix.as_ref().and_then(|prefix| name.strip_prefix(&**prefix)?.strip_prefix(':'));
-        local.unwrap_or(name).eq_ignore_ascii_case(&key.local)
-    });
-    found.map(|(_, value)| &**value)
+        if local.unwrap_or(name).eq_ignore_ascii_case(&key.local) {
+            return Some(value);
+        }
+    }
+    None
 }
 
 /// The URL that an element links to or shows, given its attributes. A lazy-loading script replaces the placeholder in `src`.

@@ -14,6 +14,7 @@ mod call;
 mod compile;
 mod content;
 mod convert;
+mod declared;
 mod document;
 mod draft;
 mod embedded;
@@ -35,7 +36,9 @@ mod request;
 mod rule;
 pub mod secrets;
 mod select;
+mod shown;
 mod template;
+mod typed;
 mod types;
 mod values;
 pub mod xpath;
@@ -65,6 +68,7 @@ pub use request::{
 };
 pub use rule::{EXTRACTION_THREAD, RuleSet, STACK_BYTES};
 pub use select::Headers;
+pub use typed::Extract;
 pub use types::{FieldType, ItemTypes, ValueType};
 pub use yaml::{MAX_FILE, RuleError};
 

@@ -19,7 +19,7 @@ use super::request::plan::{Parameter, Plan, UrlTemplate};
 use super::request::start::{ANY_DAY, Start, globals};
 use super::select::Selector;
 use super::template::Template;
-use super::{Call, Item, Planned, Request, RuleError, compile};
+use super::{Call, Extract, Item, Planned, Request, RuleError, compile};
 
 /// A validated rule file.
 #[derive(Debug)]
@@ -220,6 +220,8 @@ pub(super) struct Rule {
     pub filter: Filter,
     /// The function that finds its items and requests. Its `fields` then select from each of those items.
     pub call: Option<Call>,
+    /// The kind of item that a page must be.
+    pub extract: Option<Extract>,
     pub reading: Option<Reading>,
     /// Whether a request that fails gives an item of what it carries.
     pub keeps_failed: bool,

@@ -65,7 +65,7 @@ pub(super) fn run(args: &ExtractArgs) -> anyhow::Result<Exit> {
         eprintln!("warning: nothing is fetched, so fields with `download` keep their URLs");
     }
     let mut health = Health::default();
-    health.set_rules(version.rules.names());
+    health.set_rules(&version.profiles);
     let out = BufWriter::new(io::stdout().lock());
     let mut run = Run {
         version,

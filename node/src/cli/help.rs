@@ -2,8 +2,19 @@
 
 use clap::Arg;
 
-const COMMON: [&str; 10] =
-    ["scope", "exclude", "max-pages", "max-depth", "delay", "allow-net", "rules", "content", "sink", "warc"];
+const COMMON: [&str; 11] = [
+    "scope",
+    "exclude",
+    "max-pages",
+    "max-depth",
+    "delay",
+    "allow-net",
+    "extract",
+    "rules",
+    "content",
+    "sink",
+    "warc",
+];
 const OF_CRAWL: [&str; 8] = ["name", "save", "out", "data-dir", "refresh", "fresh", "quiet", "json"];
 const OF_JOB: [&str; 7] = ["to", "name", "seed", "file", "wait", "schedule", "json"];
 

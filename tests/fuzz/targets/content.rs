@@ -11,7 +11,7 @@ use dolomedes_rules::{Content, ContentFormat, Request, RuleSet, extract_response
 static RULES: LazyLock<RuleSet> = LazyLock::new(|| {
     let listing =
         "{name: r, each: {css: li}, fields: {a: {css: a, type: markdown}}, paginate: {param: page}}";
-    RuleSet::parse(&format!("rules: [{listing}, {{name: f, follow: {{submit: {{css: form}}}}}}]")).unwrap()
+    RuleSet::parse(&format!("rules: [{listing}, {{name: t, extract: auto}}, {{name: f, follow: {{submit: {{css: form}}}}}}]")).unwrap()
 });
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

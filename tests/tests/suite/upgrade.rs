@@ -143,16 +143,16 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
     let worker = cluster.join().dir().display().to_string();
     let status = cluster.status().unwrap();
     assert_eq!(status["cluster_version"], 1);
-    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [5, 1, 5]);
+    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [6, 1, 6]);
     let old = &status["nodes"][1]["id"];
     assert!(stdout(&cluster, "cluster status").ends_with(&format!("upgrade node {old}")));
 
     stdout(&cluster, &format!("cluster remove {old}"));
-    assert_eq!(cluster.status().unwrap()["cluster_version"], 5);
+    assert_eq!(cluster.status().unwrap()["cluster_version"], 6);
     eventually("a worker without a replica learns the version", TIMEOUT, || {
         let local = run(["cluster", "status", "--local", "--json", "--data-dir", &worker]);
         let local = local.expect_code(0).summary();
-        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 5;
+        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 6;
         if learned { Ok(()) } else { Err(local) }
     });
     let old_binary = v1::EnrolRequest {
@@ -162,7 +162,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
         ..v1::EnrolRequest::default()
     };
     let refusal = runtime().block_on(async { client(&cluster).enrol(old_binary).await }).unwrap_err();
-    assert!(refusal.to_string().contains("the cluster is at version 5"), "{refusal}");
+    assert!(refusal.to_string().contains("the cluster is at version 6"), "{refusal}");
 
     let out = root.join("out");
     cluster.command(&["job", "export", "site", "--out", out.to_str().unwrap()]).expect_code(0);
@@ -174,7 +174,7 @@ fn a_snapshot_of_the_first_release_restores_at_the_newest_version() {
     let dir = tempfile::tempdir().unwrap();
     unpack(1, "snapshot.tar.gz", dir.path());
     let cluster = Cluster::restored("latest", &dir.path().join("snapshot"));
-    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 5);
+    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 6);
     assert_replicated_state(&cluster);
     // A snapshot holds no records, so the fetched pages are queued again.
     assert_eq!(job_counts(&cluster), (0, PAGES));

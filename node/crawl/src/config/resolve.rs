@@ -103,6 +103,9 @@ pub fn job(
     data_dir: PathBuf,
     out: PathBuf,
 ) -> anyhow::Result<CrawlConfig> {
+    let mut options = options.clone();
+    options.expand_extract()?;
+    let options = &options;
     if let Some(every) = options.every {
         ensure!(
             every.min_ms >= 1_000 && every.max_ms <= 366 * MAX_DEADLINE,

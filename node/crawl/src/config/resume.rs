@@ -65,7 +65,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["metadata"], Warns(|it| switch(it.extract.metadata))),
     // Adding or removing the rules is also checked by the output.
     (
-        &["rules", "rules-text", "arg"],
+        &["rules", "rules-text", "arg", "extract"],
         Warns(|it| {
             let Some(text) = &it.extract.rules else { return String::new() };
             let args = dolomedes_items::args_of(text);

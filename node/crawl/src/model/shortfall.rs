@@ -141,7 +141,7 @@ impl Kind {
                 "check the rule's `paginate`, or give it `expect.total` if the listing has only one page"
             }
             Self::ItemCount => {
-                "check the rule with `dolomedes rules try` (`rules repair` follows a redesign), or set its `expect.items`"
+                "check the rule with `dolomedes rules try` (`rules repair` follows a redesign, and `rules init` drafts new rules), or set its `expect.items`"
             }
             Self::FieldEmpty => {
                 "check the field with `dolomedes rules try` (`rules repair` follows a redesign), or set the rule's `expect.filled` (0 for an optional field)"

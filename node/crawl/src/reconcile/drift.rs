@@ -174,7 +174,12 @@ impl Counts {
                     causes.push(format!("{state}, down from {} of {}", last.filled, last.items));
                     last.is_reported = true;
                 }
-                None if filled == 0 && items >= MIN_ITEMS => causes.push(state),
+                None if filled == 0
+                    && items >= MIN_ITEMS
+                    && !rule.bounds.optional.contains(&name.as_str()) =>
+                {
+                    causes.push(state)
+                }
                 _ => *last = now,
             }
         }

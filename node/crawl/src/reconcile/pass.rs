@@ -492,7 +492,7 @@ impl Pass<'_> {
     fn warn_of_rules_without_results(&self, census: &Census) {
         for rule in &self.rules.profiles {
             if let Some(symptom) = census.symptom(rule) {
-                self.own.reporter.warn("rules", symptom.describe(&rule.name));
+                self.own.reporter.warn("rules", symptom.describe(&rule.name, rule.extract));
             }
         }
     }

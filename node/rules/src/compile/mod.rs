@@ -2,6 +2,7 @@
 
 mod call;
 mod expect;
+mod extract;
 mod names;
 mod rendering;
 mod requests;
@@ -28,6 +29,7 @@ use super::select::{
     Attribute, Css, EmbeddedJson, Header, Inside, JsonLd, JsonPath, Selector, skips_tbody, unfiltered,
 };
 use super::template::Template;
+use super::typed::{self, Extract};
 use super::xpath::XPath;
 use super::yaml::{Result, Yaml, unknown};
 
@@ -87,13 +89,16 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     }
     let (mut findings, follow_only) = (scope.findings.take(), file.flag_at("follow-only")?.unwrap_or(false));
     names::resolve(&mut findings, &mut rules, &mut start, follow_only)?;
-    let Findings { warnings, is_extended, needs_version_4, headers, uses_today, .. } = findings;
+    let Findings { warnings, is_extended, needs_version_4, needs_version_6, headers, uses_today, .. } =
+        findings;
     Ok(RuleSet {
         requests: call::requests(file.list_at("requests")?, &rules)?,
         rules,
         start,
         warnings,
-        cluster_version: if needs_version_4 || !headers.is_empty() {
+        cluster_version: if needs_version_6 {
+            6
+        } else if needs_version_4 || !headers.is_empty() {
             4
         } else if is_extended {
             3
@@ -126,6 +131,8 @@ struct Scope {
     in_json_ld: bool,
     /// Whether fields describe the items of a function.
     selects_by_name: bool,
+    /// The kind whose fields these may adjust.
+    extract: Option<Extract>,
     patterns: Rc<Patterns>,
     findings: Rc<RefCell<Findings>>,
 }
@@ -136,6 +143,7 @@ struct Findings {
     warnings: Vec<String>,
     is_extended: bool,
     needs_version_4: bool,
+    needs_version_6: bool,
     uses_today: bool,
     has_call: bool,
     headers: BTreeSet<String>,
@@ -185,12 +193,13 @@ impl Scope {
     }
 
     fn rule(&self, yaml: &Yaml) -> Result<Rule> {
-        yaml.check_keys(&[RULE_KEYS, NEWER_RULE_KEYS, NEWEST_RULE_KEYS].concat())?;
+        yaml.check_keys(&[RULE_KEYS, NEWER_RULE_KEYS, NEWEST_RULE_KEYS, &["extract"]].concat())?;
         if yaml.entries().any(|(key, _)| NEWEST_RULE_KEYS.contains(&key)) {
             self.needs_version_4();
         }
         self.extended_if(yaml.entries().any(|(key, _)| NEWER_RULE_KEYS.contains(&key)));
         let name = yaml.string_at("name")?.ok_or_else(|| yaml.error("the rule has no name; add `name:`"))?;
+        let extract = self.extract(yaml)?;
         let filter =
             yaml.get("match").map(|yaml| filter(yaml, &self.patterns)).transpose()?.unwrap_or_default();
         let (mut in_item, mut within, mut parent_fields) = (self.clone(), Vec::new(), Vec::new());
@@ -210,8 +219,11 @@ impl Scope {
             .transpose()?
             .unwrap_or_default();
         let call = self.call(yaml)?;
-        let fields =
-            if call.is_some() { self.called_fields(yaml)? } else { in_item.fields(yaml, "", &each)? };
+        let fields = match extract {
+            Some(extract) => self.typed_fields(yaml, extract)?,
+            None if call.is_some() => self.called_fields(yaml)?,
+            None => in_item.fields(yaml, "", &each)?,
+        };
         let names: Vec<String> = fields.iter().map(|field| field.name.to_string()).collect();
         let of_item = [&names, &in_item.names[self.names.len()..]].concat();
         let in_link = Self { names: self.names.clone(), ..in_item.clone() };
@@ -254,10 +266,15 @@ impl Scope {
                 return Err(name.error(format!("the key has over {MAX_KEY_FIELDS} fields; remove some")));
             }
         }
+        if extract.is_some() && emits && key.is_empty() {
+            let remedy = "`id` is the key of these items; keep it, or name another in `key:`";
+            key.push(field(typed::ID).map_err(|_| yaml.error(remedy))?);
+        }
         let has_pages = yaml.get("paginate").is_some() || follow.iter().any(Link::is_cursor);
         let entries = yaml.get("each").or(yaml.list_at("follow")?.first()).filter(|_| has_pages);
-        let rule = Rule {
+        let mut rule = Rule {
             call,
+            extract,
             reading: self.reading(yaml)?,
             keeps_failed,
             expect: self.expect(
@@ -280,6 +297,9 @@ impl Scope {
             paginate: yaml.get("paginate").map(|paginate| self.paginate(paginate)).transpose()?,
             rendering: self.rendering(yaml)?,
         };
+        if let Some(extract) = extract {
+            extract::relax(&mut rule.expect.bounds, yaml, extract);
+        }
         if let Some(reading) = &rule.reading
             && !rule.reads(reading.syntax.format())
         {
@@ -364,6 +384,10 @@ impl Scope {
     fn field(&self, name: &str, yaml: &Yaml, prefix: &str) -> Result<Field> {
         let path = format!("{prefix}{name}");
         let mut sources = self.sources(yaml, FIELD_KEYS)?;
+        let (mut usual_kind, mut is_list) = (None, false);
+        if let Some(typed) = self.adjusted_field(&path, yaml) {
+            (sources, usual_kind, is_list) = (typed.sources, typed.conversion.kind, typed.all);
+        }
         if self.selects_by_name {
             forbid(
                 yaml,
@@ -378,7 +402,7 @@ impl Scope {
         }
         let fields = self.fields(yaml, &format!("{path}."), &sources)?;
         let default = yaml.get("default").map(Yaml::json);
-        let all = yaml.flag_at("all")?.unwrap_or(false);
+        let all = yaml.flag_at("all")?.unwrap_or(is_list);
         self.extended_if(["template", "then", "download"].iter().any(|key| yaml.get(key).is_some()));
         if yaml.entries().any(|(key, _)| NEWEST_FIELD_KEYS.contains(&key)) {
             self.needs_version_4();
@@ -418,7 +442,7 @@ impl Scope {
                 "has no effect next to `fields`; move it into a nested field",
             )?;
         }
-        let kind = yaml.compile_at("type", Type::parse)?;
+        let kind = yaml.compile_at("type", Type::parse)?.or(usual_kind);
         if download
             && (kind.is_some_and(|kind| kind != Type::Url) || !prefix.is_empty() || !fields.is_empty())
         {

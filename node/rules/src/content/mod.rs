@@ -14,11 +14,15 @@ mod view;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::text::Gap;
+pub(super) use self::reveal::arrange;
 use self::view::View;
 pub use self::{
     filter::{cleaned, filter},
     text::script_digits,
+};
+pub(crate) use self::{
+    text::Gap,
+    view::{Ref, is_hidden},
 };
 use super::{
     budget::MAX_OUTPUT,
@@ -74,16 +78,16 @@ pub(super) fn render(document: &Document<'_>, content: Content) -> Option<String
 }
 
 fn of_page(document: &Document<'_>, content: Content) -> String {
-    let html = reveal::arrange(document);
+    let html = document.arranged();
     let mut views = Vec::new();
     if content.main {
-        let main = main::find(&html);
+        let main = main::find(document);
         if document.wants_sample {
             document.sample.get_or_init(|| sample_of(&main.views));
         }
         // Plain text cannot mark a heading, so it does not repeat one that is in the record's `title`.
         let is_text = content.format == ContentFormat::Text;
-        views.extend(main.title.filter(|title| !(is_text && is_in_title(&html, &text::render(title)))));
+        views.extend(main.title.filter(|title| !(is_text && is_in_title(html, &text::render(title)))));
         views.extend(main.views);
         if main.is_uncertain {
             document.note_as(crate::Problem::Remark, UNCERTAIN);
@@ -108,6 +112,24 @@ fn of_page(document: &Document<'_>, content: Content) -> String {
         }
     }
     whole
+}
+
+/// The main content as text, without the page's heading.
+pub(crate) struct Body {
+    pub text: String,
+    /// Whether it is one running text, and not a list, a thread or a page of sections.
+    pub is_article: bool,
+}
+
+pub(crate) fn body(document: &Document<'_>) -> Body {
+    let main = main::find(document);
+    let heading = document.heading().map(|heading| heading.node.id());
+    let mut parts = Vec::new();
+    for mut view in main.views {
+        view.removed.extend(heading);
+        parts.extend(Some(text::render(&view)).filter(|text| !text.is_empty()));
+    }
+    Body { text: parts.join("\n"), is_article: main.is_article }
 }
 
 fn is_in_title(html: &scraper::Html, heading: &str) -> bool {
@@ -151,7 +173,7 @@ pub(super) fn of_field<'a>(
 
 /// The start of the text of a page's main content. That is not searched again if it has been rendered.
 pub(super) fn sample<'d>(document: &'d Document<'_>) -> &'d str {
-    document.sample.get_or_init(|| sample_of(&main::find(&reveal::arrange(document)).views))
+    document.sample.get_or_init(|| sample_of(&main::find(document).views))
 }
 
 fn sample_of(views: &[View<'_>]) -> String {

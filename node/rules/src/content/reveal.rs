@@ -42,8 +42,9 @@ pub(super) fn is_caption(node: Ref<'_>) -> bool {
     unfolds || is_task || node.parent().is_some_and(is_heading) || node.children().any(is_heading)
 }
 
-/// The page with its streamed parts in their places, and each tab's label at the start of its panel.
-pub(super) fn arrange<'a>(document: &Document<'a>) -> Cow<'a, Html> {
+/// The page with its streamed parts in their places, each tab's label at the start of its panel, and a space after
+/// the label of a headline.
+pub(crate) fn arrange<'a>(document: &Document<'a>) -> Cow<'a, Html> {
     let mut html = Cow::Borrowed(document.html());
     let streamed = streamed_parts(&html);
     if !streamed.is_empty() {
@@ -59,7 +60,44 @@ pub(super) fn arrange<'a>(document: &Document<'a>) -> Cow<'a, Html> {
     for (label, panel) in labelled_tabs(&html, &steps) {
         label_panel(html.to_mut(), label, panel, &steps);
     }
+    for part in glued_to_headline(&html) {
+        if let Some(mut part) = html.to_mut().tree.get_mut(part) {
+            part.insert_after(Node::Text(Text { text: " ".into() }));
+        }
+    }
     html
+}
+
+/// The elements of an `h1` that a style sheet puts on a line of their own, as in `<span>Council</span>New pumps`. The title of
+/// the page tells them from the parts of one word, as in `<b>Git</b>Hub`.
+fn glued_to_headline(html: &Html) -> Vec<NodeId> {
+    const MAX_HEADINGS: usize = 8;
+    const MAX_NODES: usize = 32;
+    let text = |node: Ref<'_>| -> String {
+        node.descendants()
+            .take(MAX_NODES)
+            .filter_map(|it| it.value().as_text())
+            .map(|it| &it[..it.floor_char_boundary(1_000)])
+            .collect()
+    };
+    let named = |name: &'static str| html.tree.nodes().filter(move |node| tag(node.value()) == name);
+    let mut glued = Vec::new();
+    for part in
+        named("h1").take(MAX_HEADINGS).flat_map(|heading| heading.descendants().skip(1).take(MAX_NODES))
+    {
+        let Some(next) = part.next_sibling().filter(|_| part.value().is_element()) else { continue };
+        let (before, after) = (text(part), text(next));
+        let last = before.rsplit(char::is_whitespace).next().unwrap_or_default();
+        let Some((first, _)) = after.split_once(' ') else { continue };
+        let begins_sentence = first.starts_with(|c: char| c.is_uppercase() || "\"“„«‘".contains(c));
+        if begins_sentence
+            && last.chars().count() > 2
+            && !named("title").next().is_some_and(|it| text(it).contains(&format!("{last}{first}")))
+        {
+            glued.push(part.id());
+        }
+    }
+    glued
 }
 
 /// React sends `<template id="B:1">` or `"P:1"`, and later its content in a hidden element with the id `S:1`.

@@ -10,7 +10,7 @@ use scraper::Node;
 use super::{formula, line_numbers, reveal};
 use crate::html::attribute;
 
-pub(super) type Ref<'a> = NodeRef<'a, Node>;
+pub(crate) type Ref<'a> = NodeRef<'a, Node>;
 
 /// What is below `root`, without `removed` and the elements that a browser does not show.
 #[derive(Clone)]
@@ -49,6 +49,27 @@ impl<'a> View<'a> {
         false
     }
 
+    /// Whether a node is its root or below it, even if removed.
+    pub(super) fn spans(&self, node: Ref<'_>) -> bool {
+        std::iter::once(node).chain(node.ancestors()).any(|it| it.id() == self.root.id())
+    }
+
+    /// Shows all of a node that it [spans](Self::spans). The rest of a removed block around that node stays removed.
+    pub(super) fn show(&mut self, node: Ref<'a>) {
+        let path =
+            Vec::from_iter(std::iter::once(node).chain(node.ancestors()).take_while(|it| *it != self.root));
+        let mut is_cut = false;
+        for step in path.into_iter().rev() {
+            if is_cut {
+                self.removed.extend(step.prev_siblings().chain(step.next_siblings()).map(|it| it.id()));
+            }
+            is_cut |= self.removed.remove(&step.id());
+        }
+        for inner in node.descendants() {
+            self.removed.remove(&inner.id());
+        }
+    }
+
     pub(super) fn children(&self, node: Ref<'a>) -> impl Iterator<Item = Ref<'a>> {
         node.children().filter(|child| self.shows(*child))
     }
@@ -67,7 +88,7 @@ impl<'a> View<'a> {
     }
 }
 
-fn is_hidden(node: Ref<'_>) -> bool {
+pub(crate) fn is_hidden(node: Ref<'_>) -> bool {
     let Some(element) = node.value().as_element() else { return false };
     match element.name() {
         "script" => formula::of(node).is_none(),

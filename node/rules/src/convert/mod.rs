@@ -5,6 +5,7 @@ mod cldr;
 mod date;
 mod locale;
 mod magnitude;
+mod money;
 mod number;
 mod replace;
 mod time;
@@ -13,6 +14,7 @@ use serde_json::Value;
 
 pub(super) use date::{Year, date_format};
 pub(super) use locale::Locale;
+pub(super) use money::{Currency, amount, currency_code};
 pub(super) use number::json_number;
 pub(super) use replace::Replacement;
 

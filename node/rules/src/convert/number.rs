@@ -23,6 +23,7 @@ const THIRD: &str = "33333333333333333";
 const TWO_THIRDS: &str = "66666666666666667";
 const ARABIC_DECIMAL: char = '\u{66b}';
 const NOT_A_NUMBER: &str = "is not a number";
+pub(super) const AMBIGUOUS: &str = "is ambiguous; set `locale`, for example to en or de";
 const SEVERAL: &str = "contains more than one number; select one with `regex`";
 const UNCLEAR_SIGN: &str = "may be negative; select its digits with `regex`";
 
@@ -156,7 +157,7 @@ fn infer_decimal(digits: &str, text: &str) -> Result<Option<char>, &'static str>
     {
         Ok(None)
     } else if may_group {
-        Err("is ambiguous; set `locale`, for example to en or de")
+        Err(AMBIGUOUS)
     } else {
         Ok(Some(last))
     }

@@ -6,11 +6,7 @@ use super::{
     SAMPLES,
     outline::{Field, MAX_FIELDS, Rule, escape, is_identifier, mentions, name, quote, word},
 };
-use crate::{
-    convert,
-    document::{Document, Node},
-    select::{json_ld_blocks, json_ld_of_type},
-};
+use crate::{convert, document::Document, select::json_ld_of_type};
 
 /// JSON-LD rules, members of an object that are read, levels of a field, and bytes of a key.
 const MAX_RULES: usize = 4;
@@ -24,10 +20,10 @@ const SITE_TYPES: &str = "BreadcrumbList WebSite Page Organization Corporation P
 const ASIDES: &str = "publisher isPartOf mainEntityOfPage potentialAction breadcrumb review comment isRelatedTo \
                       isSimilarTo logo sameAs";
 
-/// One rule for each type that the page is about.
+/// One rule for each type that the page is about, where that is no typed item.
 pub(super) fn of_json_ld(document: &Document<'_>) -> Vec<Rule> {
-    let (blocks, _) = json_ld_blocks(document, &Node::Html(document.html().tree.root())).unwrap_or_default();
-    let mut outer = json_ld_of_type(&blocks, |_| true, false);
+    let blocks = &document.graph().json_ld;
+    let mut outer = json_ld_of_type(blocks, |_| true, false);
     outer.truncate(MAX_MEMBERS);
     let publishers: Vec<_> = outer.iter().filter_map(|object| object["publisher"]["@id"].as_str()).collect();
     let is_main = |object: &&Value| {
@@ -42,7 +38,7 @@ pub(super) fn of_json_ld(document: &Document<'_>) -> Vec<Rule> {
         }
     }
     let rule = |kind: &str| {
-        let mut objects = json_ld_of_type(&blocks, |other| other.eq_ignore_ascii_case(kind), true);
+        let mut objects = json_ld_of_type(blocks, |other| other.eq_ignore_ascii_case(kind), true);
         let source = format!("json-ld: {}", word(kind));
         let mut each = (objects.len() > 1).then(|| source.clone());
         if kind == "ItemList" {

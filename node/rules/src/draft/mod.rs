@@ -13,6 +13,7 @@ mod rewrite;
 mod sampling;
 pub(crate) mod spider;
 mod trial;
+mod typed;
 
 use self::outline::{Field, Rule};
 use crate::{
@@ -31,7 +32,10 @@ const MAX_TRIALS: usize = 5;
 fn from_structure(page: &Page<'_>) -> Result<Vec<Rule>, String> {
     let (mut rules, advice) = propose(page)?;
     for _ in 0..MAX_TRIALS {
-        rules.retain(|rule| !rule.fields.is_empty() && RuleSet::parse(&outline::write([rule])).is_ok());
+        rules.retain(|rule| {
+            (!rule.fields.is_empty() || rule.extract.is_some())
+                && RuleSet::parse(&outline::write([rule])).is_ok()
+        });
         let Ok(set) = RuleSet::parse(&outline::write(&rules)) else { break };
         let mut extraction = extract(page, Some(&set), None);
         // The item that reaches a limit of the page fails through no fault of its fields.
@@ -86,9 +90,12 @@ fn propose(page: &Page<'_>) -> Result<(Vec<Rule>, &'static str), String> {
             "the JSON has no object with values; try a URL that returns some results",
         ),
         Some(Node::Html(root)) => {
-            let mut rules = json::of_json_ld(&document);
-            rules.extend(blocks::rule(&document));
-            if let Some(rule) = rules.last_mut() {
+            let typed = typed::rule(&document);
+            // The list beside a product shows other products, but that in an article may be its data.
+            let wants_list = typed.as_ref().is_none_or(|rule| rule.name == crate::typed::article::KIND.name);
+            let mut rules = typed.map_or_else(|| json::of_json_ld(&document), |rule| vec![rule]);
+            rules.extend(wants_list.then(|| blocks::rule(&document)).flatten());
+            if let Some(rule) = rules.last_mut().filter(|rule| rule.extract.is_none()) {
                 rule.follow = next::link(&document);
             }
             let advice = if blocks::is_shell(root) {

@@ -16,6 +16,8 @@ const FOLLOW_ONLY: &str = "# The crawl reads only the listings that you start it
 pub(super) struct Rule {
     pub name: String,
     pub comment: String,
+    /// The kind of its typed item, and that item's values. Such a rule has no fields of its own.
+    pub extract: Option<(&'static str, Vec<String>)>,
     pub each: Option<String>,
     pub fields: Vec<Field>,
     pub follow: Option<String>,
@@ -54,7 +56,12 @@ pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
             out += &format!("    match: {{url: {}}}  # Pages with such an address.\n", quote(url));
         }
         out.extend(rule.each.iter().map(|each| format!("    each: {{{each}}}\n")));
-        out += "    fields:\n";
+        if let Some((kind, samples)) = &rule.extract {
+            out += &format!("    extract: {kind}  # Add `fields:` to change these, or for more.\n");
+            out.extend(samples.iter().map(|sample| format!("    # {}\n", comment(sample))));
+        } else {
+            out += "    fields:\n";
+        }
         for field in &rule.fields {
             out += &format!("      {}: {{{}", word(&field.name), field.selector);
             out.extend(field.all.then_some(", all: true"));

@@ -72,7 +72,8 @@ impl Draft {
         // A list beside the page's own subject, such as related products, is no listing.
         let is_listing = rules.iter().all(|rule| rule.each.is_some());
         let mut warnings = Vec::new();
-        for rule in &mut rules {
+        // A typed item has a key, and other pages give none.
+        for rule in rules.iter_mut().filter(|rule| rule.extract.is_none()) {
             avoid_struck_out(rule, &[&[*page], others].concat());
             if let Some(each) = &rule.each
                 && let Some(wider) = sampling::with_variants(each, page)

@@ -135,7 +135,7 @@ impl Bylines {
         let is_stated_author = property.split(' ').any(|it| it == "author") || value("rel") == "author";
         if (is_stated_author || marks.author && !marks.other) && self.authors.len() < MAX_FOUND {
             let name = node.descendants().take(MAX_NODES).find(|it| is_name_element(*it)).unwrap_or(node);
-            let stated = attribute(name.value(), "content").filter(|text| text.len() <= super::MAX_TEXT);
+            let stated = attribute(name.value(), "content").filter(|text| text.len() <= 4 * MAX_BYTES);
             let text = stated.map(str::to_owned).or_else(|| short_text(name));
             if let Some(value) = text.and_then(|text| names(without_by(&text))) {
                 let is_link = |it: Ref<'_>| attribute(it.value(), "rel") == Some("author");
@@ -262,7 +262,7 @@ pub(super) fn without_by(text: &str) -> &str {
     static BY: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let verb = "(?:posted|written|published|story|words|geschrieben|verfasst|ein beitrag|publié|écrit)";
         let label = "(?:author|autor(?:in|en)?|auteur|text)";
-        Regex::new(&format!(r"^(?i:(?:{verb} )?(?:by|von|par|por|door):?\s|{label} ?:)\s*")).ok()
+        Regex::new(&format!(r"^(?i:(?:{verb} )?(?:by|von|par|por|door):?\s|{label}(?: ?:|\s))\s*")).ok()
     });
     BY.as_ref().and_then(|by| by.find(text)).map_or(text, |by| &text[by.end()..])
 }

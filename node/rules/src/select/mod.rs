@@ -7,6 +7,7 @@ mod header;
 mod json_ld;
 mod json_path;
 mod pseudo;
+mod typed;
 pub(super) mod unfiltered;
 
 use std::fmt::Debug;
@@ -18,6 +19,7 @@ pub(super) use header::Header;
 pub use header::Headers;
 pub(super) use json_ld::{JsonLd, blocks as json_ld_blocks, of_type as json_ld_of_type};
 pub(super) use json_path::JsonPath;
+pub(super) use typed::Typed;
 
 use super::convert::json_number;
 use super::document::{Document, Format, Node};

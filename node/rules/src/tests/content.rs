@@ -220,3 +220,91 @@ fn main_content_depends_on_the_kind_of_page() {
         assert!(!found.contains("Imprint") && !found.contains("Regular price"), "{found}");
     }
 }
+
+#[test]
+fn a_class_name_loses_against_structure() {
+    let text = prose("pump");
+    for (part, kept) in [
+        ("<h2 class='anchor anchorWithStickyNavbar_x1'>Install</h2>", "## Install"),
+        ("<div class=share-anchor><h3>Deploy</h3></div>", "### Deploy"),
+        (
+            "<div><span>Servings</span> <span class=has-value-tooltip-x><i class=tooltip>12</i></span> slices</div>",
+            "Servings *12* slices",
+        ),
+        (
+            "<p>It opens on <span class=date>3 May</span>, says <a class=author>the council</a>.",
+            "on 3 May, says the council.",
+        ),
+        ("<ul><li><label><input type=checkbox> 400 g rye</label></ul>", "400 g rye"),
+    ] {
+        let found =
+            content(Markdown, true, &format!("{MENU}<article><h1>Guide</h1>{text}{part}{text}</article>"));
+        assert!(found.contains(kept), "{found}");
+    }
+}
+
+#[test]
+fn main_content_keeps_what_the_page_is_about() {
+    let text = prose("pump").repeat(3);
+    let declared = |value: Value| format!("<script type=application/ld+json>{value}</script>");
+    let recipe = declared(
+        json!({"@type": "Recipe", "name": "Loaf", "recipeIngredient": ["400 g rye", "2 tsp caraway"]}),
+    );
+    let product = declared(json!({"@type": "Product", "name": "Loaf", "offers": {"price": 36.5}}));
+    let lead = "The town will replace all forty of its pumps by the spring, and nobody has said who is to pay for them.";
+    for (page, kept) in [
+        (
+            format!(
+                "{recipe}<h1>Loaf</h1><aside><h2>You need</h2><ul><li>400 g rye<li><b>2</b> tsp caraway</ul></aside><div>{text}</div>"
+            ),
+            "You need\n400 g rye\n2 tsp caraway\nThe pump",
+        ),
+        (
+            format!(
+                "{recipe}<article><h1>Loaf</h1>{text}<form><p>Print</p><p><label>400 g rye</label><p><label>2 tsp caraway</label></form></article>"
+            ),
+            "400 g rye\n2 tsp caraway",
+        ),
+        (
+            format!(
+                "{product}<main><h1>Loaf</h1><div class=sidebar><p>£36.50</p></div><section>{text}</section></main>"
+            ),
+            "£36.50",
+        ),
+        (format!("<article><header><h1>Loaf</h1><p>{lead}</p></header><div>{text}</div></article>"), lead),
+    ] {
+        let found = content(Text, true, &format!("{MENU}{page}"));
+        assert!(found.contains(kept) && found.contains("tank 4") && !found.contains("Imprint"), "{found}");
+    }
+}
+
+#[test]
+fn main_content_lacks_what_no_reader_takes_for_it() {
+    let text = prose("pump");
+    let links = "<li><a href=/c>Fittings of every size and shape</a>".repeat(60);
+    for (page, unwanted) in [
+        (
+            format!(
+                "<div class=cookie-notice>{}</div><div><h1>Hours</h1><p>Open at tank 4.</div>",
+                prose("cookie")
+            ),
+            "cookie",
+        ),
+        (
+            format!(
+                "<div id=nav><ul>{links}</ul>{}</div><div><h1>Hours</h1><p>Open at tank 4.</div>",
+                prose("menu")
+            ),
+            "Fittings",
+        ),
+        (
+            format!("<article><h1>Pumps</h1>{text}<div class=sr-only>Story continues</div>{text}</article>"),
+            "Story",
+        ),
+        (format!("<article><h1><span>Council</span>New pumps</h1>{text}</article>"), "CouncilNew"),
+        (format!("<title>GitHub pumps</title><article><h1><b>Git</b>Hub pumps</h1>{text}</article>"), " Hub"),
+    ] {
+        let found = content(Markdown, true, &page);
+        assert!(found.contains("tank 4") && !found.contains(unwanted), "{found}");
+    }
+}

@@ -47,12 +47,12 @@ fn json_ld(value: Value) -> String {
 
 #[test]
 fn json_ld_gives_a_rule_for_the_subject() {
-    let product = json!({"@type": "Product", "name": "Desk", "sku": "007", "image": ["/a.png"],
+    let book = json!({"@type": "Book", "name": "Desk", "sku": "007", "image": ["/a.png"],
         "offers": [{"@type": "Offer", "price": "1.299", "priceValidUntil": "2025-03-01"}]});
     let graph = json!({"@graph": [
         {"@type": "WebSite", "name": "Shop"}, {"@type": "BreadcrumbList", "name": "Path"},
         {"@type": "Store", "@id": "#us", "name": "We"},
-        {"@type": ["NewsArticle", "Article"], "headline": "Sale", "author": {"name": "Ann"}, "publisher": {"@id": "#us"}}]});
+        {"@type": ["Review", "CreativeWork"], "headline": "Sale", "author": {"name": "Ann"}, "publisher": {"@id": "#us"}}]});
     let events = json!([{"@type": "Event", "name": "A"}, {"@type": "Event", "name": "B"}]);
     let list = json!({"@type": "ItemList", "itemListElement": [{"position": 1}, {"position": 2}]});
     let profile = json!({"@type": "ProfilePage", "mainEntity": {"@type": "Person", "name": "Ann"}});
@@ -60,17 +60,29 @@ fn json_ld_gives_a_rule_for_the_subject() {
         HTML,
         &[
             (
-                json_ld(product),
+                json_ld(book),
                 1,
-                json!({"product": {"name": "Desk", "sku": "007", "image": ["https://shop.example/a.png"],
+                json!({"book": {"name": "Desk", "sku": "007", "image": ["https://shop.example/a.png"],
             "offers_price": 1.299, "offers_price_valid_until": "2025-03-01"}}),
             ),
-            (json_ld(graph), 1, json!({"news_article": {"headline": "Sale", "author_name": "Ann"}})),
+            (json_ld(graph), 1, json!({"review": {"headline": "Sale", "author_name": "Ann"}})),
             (json_ld(events), 2, json!({"event": {"name": "A"}})),
             (json_ld(list), 2, json!({"item_list": {"position": 1}})),
             (json_ld(profile), 1, json!({"person": {"name": "Ann"}})),
         ],
     );
+}
+
+#[test]
+fn a_declared_product_gives_one_typed_rule() {
+    let others = repeat(6, "<li class=card><a href=/p/@>Hose @</a> <span class=price>€@.00</span>");
+    let page = format!(
+        "<div itemscope itemtype=https://schema.org/Product><h1 itemprop=name>Well pump</h1>\
+         <b itemprop=price content=249.00>€249</b></div><ul>{others}</ul>"
+    );
+    let (rules, Extraction { items, .. }) = extracted(HTML, &page);
+    assert!(rules.contains("extract: product") && rules.contains("# price: 249"), "{rules}");
+    assert_eq!(Vec::from_iter(items.iter().map(|item| json!(item.data)["price"].clone())), [249]);
 }
 
 #[test]

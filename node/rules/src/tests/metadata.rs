@@ -55,3 +55,12 @@ fn a_byline_gives_the_author_and_the_date() {
     );
     assert_eq!([&found["author"], &found["published"]], ["Field Station", "2026-05-03"]);
 }
+
+#[test]
+fn the_site_is_neither_the_headline_nor_the_author() {
+    let found = metadata(
+        "<title>New pumps | The Courier</title><meta name=author content='The Courier'>\
+         <article><h1>New pumps</h1><p class=byline>By Harbour Desk</p><p>Text</article>",
+    );
+    assert_eq!([&found["headline"], &found["author"]], ["New pumps", "Harbour Desk"]);
+}

@@ -10,6 +10,7 @@ mod locales;
 mod metadata;
 mod requests;
 mod templates;
+mod typed;
 mod types;
 mod values;
 

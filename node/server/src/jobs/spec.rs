@@ -45,6 +45,7 @@ impl Spec {
     /// Validates a submitted job and builds its spec.
     pub fn new(seeds: &[String], mut options: JobOptions, ca: String) -> anyhow::Result<Self> {
         options.shards.take_if(|shards| *shards == 1);
+        options.expand_extract()?;
         ensure!(
             options.network.ca_file.is_none(),
             "ca-file names a file on the submitting machine; pass the certificates themselves as `ca`"

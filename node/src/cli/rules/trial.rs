@@ -216,7 +216,7 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     let mut trial = Trial { keeps_routes: pages.renders() || version.rules.renders(), ..Trial::default() };
     // A rule that a request names gets its turn only on a further page.
     let waits = |name: &str| version.rules.is_named(name) && !input.request.rules.iter().any(|it| it == name);
-    trial.health.set_rules(version.rules.names().filter(|name| args.follow > 0 || !waits(name)));
+    trial.health.set_rules(version.profiles.iter().filter(|rule| args.follow > 0 || !waits(&rule.name)));
     trial.read(page, &version, args).await?;
     for _ in 0..args.follow {
         let Some(next) = trial.next() else { break };

@@ -6,7 +6,7 @@ use dolomedes_crawl::config::{RenderConfig, resolve};
 use dolomedes_document::url::{Scope, ScopeKind};
 use dolomedes_items::RuleVersion;
 use dolomedes_options::{JobOptions, redact};
-use dolomedes_rules::{ContentFormat, RenderMode};
+use dolomedes_rules::{ContentFormat, Extract, RenderMode};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -170,9 +170,20 @@ impl PageOptions {
             let (name, value) = parsed.zip(HeaderValue::try_from(value).ok()).ok_or_else(refused)?;
             headers.try_insert(name, value).map_err(|_| refused())?;
         }
-        let text = options
+        let mut text = options
             .take::<Value>("rules")?
             .map(|rules| rules.as_str().map_or_else(|| rules.to_string(), str::to_owned));
+        // Firecrawl's own `extract` is an object for a language model, which stays unsupported.
+        if let Some(kind) = options.0.get("extract").and_then(Value::as_str).filter(|kind| !kind.is_empty()) {
+            let extract =
+                Extract::parse(kind).map_err(|cause| Error::bad(format!("in `extract`: {cause}")))?;
+            if text.replace(extract.rule_file()).is_some() {
+                return Err(Error::bad(
+                    "`extract` cannot be combined with `rules`; write it into one of those",
+                ));
+            }
+            options.0.remove("extract");
+        }
         let rules = text
             .map(RuleVersion::parse)
             .transpose()
@@ -358,6 +369,9 @@ mod tests {
             (json!({"formats": ["summary"]}), "`summary`"),
             (json!({"includeTags": ["a["]}), "`a[`"),
             (json!({"headers": {"Host": "secret"}}), "`Host`"),
+            (json!({"extract": "product"}), ""),
+            (json!({"extract": "products"}), "did you mean `product`"),
+            (json!({"extract": {"prompt": "secret"}}), "not supported: `extract`"),
             (json!({"headers": "secret"}), "`headers` is invalid"),
             (json!({"rules": {"rules": [{"name": "a"}]}}), "in `rules`"),
         ] {

@@ -83,6 +83,7 @@ fn page_options() -> Value {
         "actions": list(request(json!({"type": one_of(&["wait", "click", "scroll"]), "selector": text(), "milliseconds": count(0), "all": flag()}), &["type"])),
         "render": one_of(&["never", "auto", "always"]),
         "rules": {"type": ["string", "object"]},
+        "extract": one_of(&dolomedes_rules::Extract::names()),
     })
 }
 

@@ -116,8 +116,9 @@ pub(super) async fn compute<T: Send + 'static>(
 impl Call {
     /// Reads the remaining options as those for each page. Compiling rules or selectors is work for the pool.
     pub(super) async fn page_options(&self, mut options: Options) -> Result<PageOptions, Error> {
-        let compiles =
-            ["rules", "includeTags", "excludeTags", "actions"].iter().any(|key| options.0.contains_key(*key));
+        let compiles = ["rules", "extract", "includeTags", "excludeTags", "actions"]
+            .iter()
+            .any(|key| options.0.contains_key(*key));
         let read = move || PageOptions::take(&mut options).and_then(|page| options.finish().map(|()| page));
         let page = if compiles { compute(read).await? } else { read() }?;
         if page.needs_browser()

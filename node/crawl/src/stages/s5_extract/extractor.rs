@@ -314,7 +314,7 @@ impl Extractor {
         for warning in version.rules.warnings() {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), format!("in the rules: {warning}"));
         }
-        self.watch.stats.rule_health().set_rules(version.rules.names());
+        self.watch.stats.rule_health().set_rules(&version.profiles);
         for rule in version.profiles.iter().filter(|rule| rule.calls) {
             self.watch.stats.rule_health().allow_idle(&rule.name);
         }

@@ -8,6 +8,7 @@ use super::measure::{Element, MAX_TEASER, MIN_ARTICLE, MIN_PROSE, Text, landmark
 use crate::content::tag;
 use crate::content::view::{Ref, View};
 use crate::html::attribute;
+use crate::shown::Heading;
 
 /// With this many, it is an article however much else the page has.
 const LONG_ARTICLE: usize = 1_000;
@@ -91,6 +92,7 @@ fn remove_boilerplate(
     for child in &element.children {
         // In a forum, the comments are the content.
         let holds_content = match child.hint {
+            _ if child.text.all < MIN_PROSE && child.is_label_for_screen_readers() => false,
             Hint::None => true,
             _ if child.has_title && landmark(child).is_some_and(|main| main.has_title) => true,
             // The header of a section, as opposed to that of the page or article.
@@ -232,5 +234,39 @@ fn remove_link_lists(content: &Element<'_>, removed: &mut FxHashSet<NodeId>) {
     collect(content, &mut lists);
     if 3 * lists.iter().map(|list| list.text.all).sum::<usize>() < content.text.all {
         removed.extend(lists.iter().map(|list| list.node.id()));
+    }
+}
+
+/// Removes the teasers before an article's heading and after its last paragraph.
+pub(super) fn remove_teasers(
+    article: &Element<'_>,
+    heading: Option<&Heading<'_>>,
+    removed: &mut FxHashSet<NodeId>,
+) {
+    if let Some(heading) = heading {
+        let mut before = Vec::new();
+        let mut element = article;
+        while let Some(at) = element.children.iter().position(|child| heading.path.contains(&child.node.id()))
+        {
+            before.extend(
+                element.children[..at]
+                    .iter()
+                    .filter(|child| child.text.all >= MAX_TEASER && 8 * child.text.links > child.text.all),
+            );
+            element = &element.children[at];
+        }
+        if before.iter().map(|it| it.text.prose).sum::<usize>() < 2 * article.text.prose / 3 {
+            removed.extend(before.iter().map(|it| it.node.id()));
+        }
+    }
+
+    let mut element = article;
+    while let Some(last) = element.children.iter().rposition(|child| child.text.prose > 0) {
+        let after = element.children[last + 1..]
+            .iter()
+            .filter(|child| child.has_linked_heading || child.has_linked_card);
+        removed
+            .extend(after.filter(|child| 4 * child.text.all < article.text.all).map(|child| child.node.id()));
+        element = &element.children[last];
     }
 }

@@ -1,5 +1,8 @@
 //! Recognises the parts of a page that are not its content, by their tags and by the words in their classes and ids.
 
+use std::sync::LazyLock;
+
+use rustc_hash::FxHashMap;
 use scraper::Node;
 
 use crate::content::view::Ref;
@@ -25,12 +28,13 @@ pub(super) enum Hint {
     Certain,
 }
 
-pub(super) fn hint(element: Ref<'_>) -> Hint {
+/// What its tag, role and style say.
+pub(super) fn hint_of_markup(element: Ref<'_>) -> Hint {
     let node = element.value();
     let value = |name| attribute(node, name).unwrap_or_default();
-    let by_markup = match (tag(node), value("role")) {
-        ("html" | "body" | "main" | "pre" | "code", _) => return Hint::None,
+    match (tag(node), value("role")) {
         ("button" | "label", _) if reveal::is_caption(element) => Hint::None,
+        ("label", _) if is_ticked_off(element) => Hint::None,
         ("button" | "select" | "textarea" | "label" | "video" | "audio" | "object" | "canvas", _) => {
             Hint::Certain
         }
@@ -49,7 +53,16 @@ pub(super) fn hint(element: Ref<'_>) -> Hint {
         _ if is_floating(node) => Hint::Likely,
         _ if is_invisible(node) && !reveal::is_panel(node) && !formula::is_wrapper(element) => Hint::Likely,
         _ => Hint::None,
-    };
+    }
+}
+
+/// The same with the words in its classes.
+pub(super) fn hint(element: Ref<'_>) -> Hint {
+    let node = element.value();
+    let value = |name| attribute(node, name).unwrap_or_default();
+    if matches!(tag(node), "html" | "body" | "main" | "pre" | "code") {
+        return Hint::None;
+    }
     // A section's id repeats its heading, and the classes of a post list its categories and tags.
     let id = Some(value("id")).filter(|_| {
         matches!(tag(node), "div" | "ul" | "ol" | "p" | "span" | "table")
@@ -60,12 +73,22 @@ pub(super) fn hint(element: Ref<'_>) -> Hint {
         !["tag-", "category-", "has-", "with-", "no-"].iter().any(|prefix| name.starts_with(prefix))
             && !is_utility(name)
     });
-    names.flat_map(words).map(of_word).fold(by_markup, Hint::max)
+    names.flat_map(words).map(of_word).fold(hint_of_markup(element), Hint::max)
+}
+
+/// Whether a label is an entry of a checklist. In a form, or with a value to send, it is that of a filter.
+fn is_ticked_off(label: Ref<'_>) -> bool {
+    let Some(item) = label.ancestors().take(2).find(|it| tag(it.value()) == "li") else { return false };
+    let mut inputs = item.descendants().take(12).filter(|it| tag(it.value()) == "input");
+    let is_plain = |input: Ref<'_>| {
+        attribute(input.value(), "type") == Some("checkbox") && attribute(input.value(), "name").is_none()
+    };
+    inputs.next().is_some_and(is_plain) && !item.ancestors().take(8).any(|it| tag(it.value()) == "form")
 }
 
 /// Whether a class is a piece of style, such as `print:hidden` or `top-[--nav-height]`.
 fn is_utility(class: &str) -> bool {
-    class.contains([':', '[', '('])
+    class.bytes().any(|byte| matches!(byte, b':' | b'[' | b'('))
 }
 
 /// Whether only screen readers get its text.
@@ -84,12 +107,17 @@ fn is_floating(node: &Node) -> bool {
         && attribute(node, "class").unwrap_or_default().split_ascii_whitespace().any(|class| class == "fixed")
 }
 
-fn is_invisible(node: &Node) -> bool {
-    let hides = |style: &str| {
+/// Whether its style hides it.
+pub(crate) fn is_unseen(node: &Node) -> bool {
+    attribute(node, "style").is_some_and(|style| {
         let style = style.replace(' ', "").to_ascii_lowercase();
         style.contains("display:none") || style.contains("visibility:hidden")
-    };
-    attribute(node, "style").is_some_and(hides) || attribute(node, "aria-hidden") == Some("true")
+    })
+}
+
+/// The same for the eye or for screen readers.
+pub(super) fn is_invisible(node: &Node) -> bool {
+    is_unseen(node) || attribute(node, "aria-hidden") == Some("true")
 }
 
 /// Whether a [`Hint::Likely`] element is boilerplate on any page, and not only beside an article.
@@ -155,17 +183,15 @@ pub(super) fn is_sidebar(node: &Node) -> bool {
 }
 
 /// Splits at punctuation and at the capitals of camel case.
-pub(crate) fn words(name: &str) -> impl Iterator<Item = &str> {
-    name.split(|c: char| !c.is_ascii_alphabetic()).flat_map(|mut rest| {
-        std::iter::from_fn(move || {
-            let capital = rest
-                .as_bytes()
-                .windows(2)
-                .position(|pair| pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase());
-            let (word, after) = rest.split_at(capital.map_or(rest.len(), |at| at + 1));
-            rest = after;
-            Some(word).filter(|word| !word.is_empty())
-        })
+pub(crate) fn words(mut name: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let start = name.bytes().position(|byte| byte.is_ascii_alphabetic())?;
+        let rest = &name[start..];
+        let capitals = rest.bytes().take_while(u8::is_ascii_uppercase).count();
+        let length = capitals + rest.bytes().skip(capitals).take_while(u8::is_ascii_lowercase).count();
+        let word;
+        (word, name) = rest.split_at(length);
+        Some(word)
     })
 }
 
@@ -177,15 +203,15 @@ fn of_word(word: &str) -> Hint {
                           subscription signup promo ad ads adsense advert advertisement advertising sponsor sponsored banner \
                           popup modal overlay byline author bio meta timestamp date dateline tags tooltip rollover gallery slideshow \
                           carousel disclaimer skip print rating login cta";
-    static WORDS: std::sync::LazyLock<std::collections::HashMap<&str, Hint>> =
-        std::sync::LazyLock::new(|| {
-            let list =
-                |words: &'static str, hint| words.split_ascii_whitespace().map(move |word| (word, hint));
-            list(SECONDARY, Hint::Secondary)
-                .chain(list(LIKELY, Hint::Likely))
-                .chain(list("footer copyright", Hint::Footer))
-                .chain(list("caption credit credits", Hint::Caption))
-                .collect()
-        });
-    WORDS.get(&*word.to_ascii_lowercase()).copied().unwrap_or(Hint::None)
+    static WORDS: LazyLock<FxHashMap<&str, Hint>> = LazyLock::new(|| {
+        let list = |words: &'static str, hint| words.split_ascii_whitespace().map(move |word| (word, hint));
+        list(SECONDARY, Hint::Secondary)
+            .chain(list(LIKELY, Hint::Likely))
+            .chain(list("footer copyright", Hint::Footer))
+            .chain(list("caption credit credits", Hint::Caption))
+            .collect()
+    });
+    let has_capitals = word.bytes().any(|byte| byte.is_ascii_uppercase());
+    let found = if has_capitals { WORDS.get(&*word.to_ascii_lowercase()) } else { WORDS.get(word) };
+    found.copied().unwrap_or(Hint::None)
 }

@@ -1,9 +1,10 @@
-//! What a page says that it is, in OpenGraph, microdata or JSON-LD.
+//! What a page says that it is.
 
-use scraper::Html;
+use crate::declared::{Class, Subject};
+use crate::document::Document;
+use crate::typed::{article, product};
 
-use crate::content::tag;
-use crate::html::attribute;
+const DISCUSSION: Class = Class { names: &["DiscussionForumPosting", "QAPage"], endings: &[] };
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Declared {
@@ -15,35 +16,15 @@ pub(super) struct Declared {
 }
 
 impl Declared {
-    pub(super) fn of(html: &Html) -> Self {
-        let mut declared = Self::default();
-        let mut products = 0;
-        for node in html.tree.nodes() {
-            let value = |name| attribute(node.value(), name).unwrap_or_default();
-            match tag(node.value()) {
-                "meta" if value("property") == "og:type" => {
-                    declared.is_shared_as_article |= value("content") == "article";
-                    declared.is_product |=
-                        matches!(value("content"), "product" | "og:product" | "product.item");
-                }
-                "script" if value("type") == "application/ld+json" => {
-                    let json = node.first_child().and_then(|child| child.value().as_text());
-                    let json = json.map_or("", |text| text);
-                    let has = |name| json.contains(name);
-                    declared.is_article |= has("Article\"") || has("\"BlogPosting\"");
-                    declared.is_discussion |= has("\"DiscussionForumPosting\"") || has("\"QAPage\"");
-                    declared.is_product |=
-                        has("\"Product\"") && !has("\"ItemList\"") && !has("\"CollectionPage\"");
-                }
-                "html" | "body" | "main" | "div" | "article" => {
-                    let name = value("itemtype").rsplit('/').next();
-                    declared.is_discussion |= matches!(name, Some("DiscussionForumPosting" | "QAPage"));
-                    products += usize::from(name == Some("Product"));
-                }
-                _ => {}
-            }
+    pub(super) fn of(document: &Document<'_>) -> Self {
+        let graph = document.graph();
+        let is_about = |class| !Subject::of(document, class).entities.is_empty();
+        Self {
+            is_shared_as_article: graph.tags.get("og:type").is_some_and(|kind| kind == "article"),
+            is_article: is_about(article::KIND.class),
+            is_discussion: graph.entities().any(|entity| DISCUSSION.has(entity)),
+            is_product: is_about(product::KIND.class)
+                || graph.entities().filter(|it| it.is("Product")).count() == 1,
         }
-        declared.is_product |= products == 1;
-        declared
     }
 }

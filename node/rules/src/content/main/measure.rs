@@ -165,6 +165,19 @@ impl<'a> Element<'a> {
         other.node.ancestors().any(|ancestor| ancestor.id() == self.node.id())
     }
 
+    pub(super) fn texts(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        self.node.descendants().filter_map(|node| node.value().as_text()).map(|text| text.trim())
+    }
+
+    pub(super) fn has_figure(&self) -> bool {
+        self.texts().any(|text| text.contains(|it: char| it.is_ascii_digit()))
+    }
+
+    /// Such as "Regular price". One with a figure may be the only whole copy of a price.
+    pub(super) fn is_label_for_screen_readers(&self) -> bool {
+        boilerplate::is_spoken_only(self.node.value()) && !self.has_title && !self.has_figure()
+    }
+
     pub(super) fn is_only_heading(&self) -> bool {
         let is_heading = |child: &&Self| matches!(tag(child.node.value()), "h2" | "h3" | "h4" | "h5" | "h6");
         !self.leads_away

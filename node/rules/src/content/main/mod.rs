@@ -4,48 +4,97 @@
 mod article;
 pub(crate) mod boilerplate;
 mod declared;
+mod essentials;
+mod lines;
 mod measure;
 mod overview;
 mod thread;
 
-use scraper::Html;
+use ego_tree::NodeId;
+use rustc_hash::FxHashSet;
 
+use self::boilerplate::Hint;
 use self::declared::Declared;
 use self::measure::{Element, MIN_ARTICLE, measure};
 use super::view::View;
+use crate::document::Document;
+use crate::shown::{Heading, heading_level};
 
 /// A page's main content.
 pub(super) struct Main<'a> {
     /// Its parts, in order.
     pub views: Vec<View<'a>>,
-    /// The page's only `h1`, unless it is in one of them.
+    /// The page's heading, unless it is in one of them.
     pub title: Option<View<'a>>,
     /// Whether it is most of the page, because no part stood out.
     pub is_uncertain: bool,
+    /// Whether it is one running text.
+    pub is_article: bool,
 }
 
-pub(super) fn find(html: &Html) -> Main<'_> {
-    let mut whole = View::of(html.tree.root());
-    let mut page = measure(&whole, whole.root, false, false);
-    let declared = Declared::of(html);
+pub(super) fn find<'a>(document: &Document<'a>) -> Main<'a> {
+    let mut whole = View::of(document.arranged().tree.root());
+    let measured = measure(&whole, whole.root, false, false);
+    let declared = Declared::of(document);
     if declared.is_product && !declared.is_article {
-        overview::remove_reviews(&page, &mut whole.removed);
-        page = page.without(&whole);
+        overview::remove_reviews(&measured, &mut whole.removed);
     }
-    let mut main = Main { views: thread::select(&whole, &page, declared), title: None, is_uncertain: false };
+    if let Some(heading) = document.heading() {
+        remove_before_heading(&measured, heading, &mut whole.removed);
+    }
+    let narrowed = (!whole.removed.is_empty()).then(|| measured.without(&whole));
+    let page = narrowed.as_ref().unwrap_or(&measured);
+
+    let views = thread::select(&whole, page, declared);
+    let mut main = Main { views, title: None, is_uncertain: false, is_article: false };
     if main.views.is_empty() {
-        let article = article::select(whole.clone(), &page);
-        let overview = overview::select(whole.clone(), &page, declared);
-        let choice = choose(&page.without(&article), &page.without(&overview), declared);
+        let article = article::select(whole.clone(), page);
+        let overview = overview::select(whole.clone(), page, declared);
+        let as_article = page.without(&article);
+        let choice = choose(&as_article, &page.without(&overview), declared);
         main.is_uncertain = choice == Choice::Uncertain;
-        main.views.push(if choice == Choice::Article { article } else { overview });
+        main.is_article = choice == Choice::Article && as_article.text.prose >= MIN_ARTICLE;
+
+        let mut view = if choice == Choice::Article { article } else { overview };
+        if main.is_article && (declared.is_article || declared.is_shared_as_article) {
+            article::remove_teasers(&as_article, document.heading(), &mut view.removed);
+        }
+        lines::restore(&mut view);
+        main.views.push(view);
+        essentials::add(&mut main.views, &whole, &measured, document, declared, main.is_article);
     }
-    if let Some(title) = only_title(&page)
-        && !main.views.iter().any(|view| view.includes(title.node))
+
+    let only = only_title(page).map(|title| title.node);
+    if let Some(title) =
+        only.or_else(|| Some(document.heading()?.node).filter(|it| heading_level(*it).is_some()))
+        && !main.views.iter().any(|view| view.includes(title))
     {
-        main.title = Some(whole.below(title.node));
+        main.title = Some(whole.below(title));
     }
     main
+}
+
+/// Removes the menus and notices above the page's heading, however much of its text they have.
+fn remove_before_heading(element: &Element<'_>, heading: &Heading<'_>, removed: &mut FxHashSet<NodeId>) {
+    /// Characters of a notice.
+    const MAX_NOTICE: usize = 1_000;
+    for child in &element.children {
+        if child.node.id() == heading.node.id() {
+            return;
+        }
+        if heading.path.contains(&child.node.id()) {
+            return remove_before_heading(child, heading, removed);
+        }
+        let is_menu = child.hint == Hint::Likely
+            && 2 * child.text.links > child.text.all
+            && boilerplate::is_frame(child.node.value());
+        let is_notice = child.hint == Hint::Secondary && child.text.all < MAX_NOTICE;
+        if is_menu || is_notice {
+            removed.insert(child.node.id());
+        } else {
+            remove_before_heading(child, heading, removed);
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

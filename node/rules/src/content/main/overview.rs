@@ -32,10 +32,6 @@ pub(super) fn select<'a>(mut view: View<'a>, page: &Element<'a>, declared: Decla
     view
 }
 
-fn texts<'a>(element: &Element<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
-    element.node.descendants().filter_map(|node| node.value().as_text()).map(|text| text.trim())
-}
-
 /// A link that is styled as a button, such as "Get started". That of a card may be its only link, and one with a figure may
 /// state a price or a phone number.
 fn is_button(element: &Element<'_>, in_card: bool) -> bool {
@@ -45,16 +41,7 @@ fn is_button(element: &Element<'_>, in_card: bool) -> bool {
         && !(in_card && element.leads_away)
         && boilerplate::words(element.class())
             .any(|word| ["btn", "button", "cta"].iter().any(|it| word.eq_ignore_ascii_case(it)))
-        && !has_figure(element)
-}
-
-fn has_figure(element: &Element<'_>) -> bool {
-    texts(element).any(|text| text.contains(|it: char| it.is_ascii_digit()))
-}
-
-/// Such as "Regular price". One with a figure may be the only whole copy of a price.
-fn is_label_for_screen_readers(element: &Element<'_>) -> bool {
-    boilerplate::is_spoken_only(element.node.value()) && !element.has_title && !has_figure(element)
+        && !element.has_figure()
 }
 
 /// Removes the copies of a text that a page has for other screen sizes, or for the ends of a carousel.
@@ -71,7 +58,7 @@ fn remove_repeats<'a>(
         // A wrapper has the same text as its child.
         let is_wrapper = child.children.iter().any(|it| it.text.all == child.text.all);
         let is_compared = !is_wrapper && REPEAT.contains(&child.text.all);
-        if is_compared && !seen.insert(texts(child).filter(|text| !text.is_empty()).collect()) {
+        if is_compared && !seen.insert(child.texts().filter(|text| !text.is_empty()).collect()) {
             removed.insert(child.node.id());
             continue;
         }
@@ -102,7 +89,7 @@ fn remove_frame(
             Hint::Likely => !in_card && !child.has_title && boilerplate::is_frame(child.node.value()),
             Hint::Footer | Hint::Secondary => !in_card,
         };
-        if is_frame || is_label_for_screen_readers(child) || is_button(child, in_card) {
+        if is_frame || child.is_label_for_screen_readers() || is_button(child, in_card) {
             removed.insert(child.node.id());
         } else {
             remove_frame(child, total, in_card, is_product, removed);

@@ -24,12 +24,13 @@ use crate::cli::{Exit, Usage, table::unless_closed};
 pub(in crate::cli) const FLAGS: Flags = Flags {
     command: "scrape",
     groups: "",
-    also: "out rules rules-text arg user-agent delay ignore-robots purpose max-crawl-delay max-attempts retry-delay",
+    also: "out extract rules rules-text arg user-agent delay ignore-robots purpose max-crawl-delay max-attempts retry-delay",
     except: "hosts",
-    common: "out rules render",
+    common: "out extract rules render",
     helps: &[
         ATTEMPTS_HELP,
         ("out", "Write or replace this file; its extension chooses the format [default: standard output]"),
+        ("extract", "Print the page's item of this kind, without rules; `auto` takes any kind"),
         ("rules", "Print the items that this rule file extracts, without following its links"),
         (
             "json",
@@ -44,13 +45,13 @@ const MAX_WAIT: Duration = Duration::from_secs(120);
 #[derive(clap::Args)]
 pub(in crate::cli) struct ScrapeArgs {
     /// What to print of each page [default: markdown]
-    #[arg(long = "as", alias = "format", value_name = "FORMAT", conflicts_with_all = ["table", "rules", "rules_text", "json"])]
+    #[arg(long = "as", alias = "format", value_name = "FORMAT", conflicts_with_all = ["table", "extract", "rules", "rules_text", "json"])]
     format: Option<PageFormat>,
     /// In Markdown and text, keep the navigation, sidebars and footers
-    #[arg(long, conflicts_with_all = ["table", "rules", "rules_text"])]
+    #[arg(long, conflicts_with_all = ["table", "extract", "rules", "rules_text"])]
     whole_page: bool,
     /// Print the Nth table of the page as CSV, counting from 1
-    #[arg(long, value_name = "N", conflicts_with_all = ["rules", "rules_text"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["extract", "rules", "rules_text"])]
     table: Option<std::num::NonZeroUsize>,
     /// Treat the pages as requested for this rule
     #[arg(long, value_name = "NAME")]

@@ -12,7 +12,7 @@ use anyhow::{Context as _, anyhow};
 use clap::ValueEnum;
 use dolomedes_crawl::crawl::SinglePage;
 use dolomedes_items::{RuleVersion, on_pool};
-use dolomedes_rules::{Content, ContentFormat, tables};
+use dolomedes_rules::{Content, ContentFormat, Extract, tables};
 use serde_json::{Value, json};
 
 use super::ScrapeArgs;
@@ -113,6 +113,11 @@ impl Output {
             Wanted::Items(ref rules) => {
                 let output = page.items(rules, &mut self.keys).await;
                 self.rows.file.write_all(&output.lines)?;
+                if let Some(extract) = only_extract(rules).filter(|_| self.has_many_pages)
+                    && output.found.extraction.counts.iter().all(|(_, counts)| counts.items == 0)
+                {
+                    page.diagnostics.note(format!("the page has no {} of its own", extract.noun()));
+                }
                 if let count @ 1.. = output.found.requests.len() + output.found.extraction.follow.len() {
                     page.diagnostics.note(format!(
                         "the rules lead to {}, which only `crawl` fetches",
@@ -227,9 +232,16 @@ impl Output {
 
         let items = self.rows.finish()?;
         if items.count() == 0 {
-            eprintln!(
-                "warning: the rules give no item, so nothing is written; `dolomedes rules try` shows why, and a detail page needs its --rule"
-            );
+            match rules.as_deref().and_then(only_extract) {
+                Some(extract) => eprintln!(
+                    "warning: no {} was found, so nothing is written; {}",
+                    extract.noun(),
+                    Extract::REMEDY
+                ),
+                None => eprintln!(
+                    "warning: the rules give no item, so nothing is written; `dolomedes rules try` shows why, and a detail page needs its --rule"
+                ),
+            }
             return Ok(false);
         }
         Table { rules: rules.as_deref(), ..Table::new(format) }.write(&items, self.path.as_deref())?;
@@ -238,4 +250,9 @@ impl Output {
         }
         Ok(true)
     }
+}
+
+/// The kind of the only rule, as with `--extract`.
+fn only_extract(rules: &RuleVersion) -> Option<Extract> {
+    if let [rule] = &rules.profiles[..] { rule.extract } else { None }
 }

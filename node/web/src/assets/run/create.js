@@ -12,7 +12,7 @@ import { jobLink } from "./route.js";
 import { readRules } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 
-const OPTIONS = ["max-pages", "max-depth", "scope", "delay", "render"];
+const OPTIONS = ["max-pages", "max-depth", "scope", "delay", "render", "extract"];
 const NAME_HINT = "Letters, digits, dots, dashes and underscores";
 
 /** The values to start from. `kept` are the options of a cloned job that the form does not show. */

@@ -21,6 +21,10 @@ const OPTIONS = {
     label: "Scope",
     choices: [["", "Same host"], ["prefix", "Same directory"], ["domain", "Same domain"], ["any", "Any host"]],
   },
+  extract: {
+    label: "Extract",
+    choices: [["", "By the rules below"], ["product", "Products"], ["article", "Articles"], ["recipe", "Recipes"], ["job", "Job postings"], ["event", "Events"], ["auto", "Any of these"]],
+  },
   render: {
     label: "Run JavaScript",
     choices: [["", DEFAULT], ["never", "Never"], ["auto", "Where needed"], ["always", "Always"]],

@@ -6,6 +6,7 @@ const REFUSALS = [
   [/^no start URL.*/s, "seeds", "enter at least one URL"],
   [/^`.*` (?:is not a URL|has scheme).*/s, "seeds", "$&"],
   [/^the exclude pattern (`.*`) cannot be used:.*error: (.*)/s, "exclude", "$1 is not a regular expression: $2"],
+  [/^--extract cannot be combined .*(write `.*`).*/s, "extract", "leave this empty, and $1 into a rule"],
   [/^in --rules-text: (.*)/s, "rules", "$1"],
   [/^--schedule and --every .*/s, "repeat", "this job revisits its pages at an interval, so it cannot have a schedule too"],
   [/^--schedule (.*), or use --every .*/s, "schedule", "$1"],

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    brief::{brief, page_of_list, page_of_text, shorten},
+    brief::{brief, fit, page_of_list, page_of_text, shorten},
     results::{Results, Search, results, search},
     trial::{self, Try},
 };
@@ -26,6 +26,7 @@ const MAX_WAIT_SECONDS: u64 = 50;
 const DEFAULT_MAX_PAGES: u64 = 1_000;
 const MANUAL: &str = concat!(
     include_str!("../../../../../docs/extraction.md"),
+    include_str!("../../../../../docs/items.md"),
     include_str!("../../../../../docs/spiders.md"),
     include_str!("../../../../../docs/cookbook.md"),
 );
@@ -41,6 +42,8 @@ struct Scrape {
     whole_page: bool,
     /// Keep only what this CSS selector matches.
     selector: Option<String>,
+    /// Give the page's `product`, `article`, `recipe`, `job` or `event` as an object, in place of its content. `auto` takes any of them.
+    extract: Option<String>,
     /// The `next_offset` of the last result.
     #[serde(default)]
     offset: usize,
@@ -83,6 +86,8 @@ struct Start {
     name: Option<String>,
     /// A rule file in YAML. Without one, the job keeps each page's main content as Markdown.
     rules: Option<String>,
+    /// In place of `rules`: one item for each `product`, `article`, `recipe`, `job` or `event`, or with `auto` for any of them.
+    extract: Option<String>,
     /// The default is 1000.
     max_pages: Option<u64>,
     /// Links from a start URL; 0 fetches only those URLs.
@@ -244,8 +249,16 @@ fn with_status(mut result: Value, page: &mut Value) -> Value {
 
 async fn read_page(
     call: Call,
-    Scrape { url, format, whole_page, selector, offset }: Scrape,
+    Scrape { url, format, whole_page, selector, extract, offset }: Scrape,
 ) -> Result<Value, Error> {
+    if let Some(kind) = extract {
+        if format.is_some() || selector.is_some() || whole_page {
+            return Err(Error::bad(
+                "`extract` gives an item; leave out `format`, `selector` and `whole_page`",
+            ));
+        }
+        return read_item(call, url, kind).await;
+    }
     let format = format.unwrap_or_else(|| "markdown".to_owned());
     if !["markdown", "html", "rawHtml", "links"].contains(&format.as_str()) {
         return Err(Error::bad("`format` must be markdown, html, rawHtml or links"));
@@ -264,6 +277,18 @@ async fn read_page(
     Ok(with_status(result, &mut page))
 }
 
+async fn read_item(call: Call, url: String, kind: String) -> Result<Value, Error> {
+    let mut page = fetch(call, json!({"url": url, "formats": ["links"], "extract": kind})).await?;
+    let mut item = page.pointer_mut("/metadata/items/0/data").map(Value::take).unwrap_or_default();
+    let lacks_item = item.is_null();
+    fit(&mut item);
+    let mut result = with_status(json!({"item": item}), &mut page);
+    if lacks_item && result["warning"].is_null() {
+        result["warning"] = "the page is no such thing; for a list, use `draft_rules`".into();
+    }
+    Ok(result)
+}
+
 async fn start(call: Call, start: Start) -> Result<Value, Error> {
     let name = match start.name {
         Some(name) => name,
@@ -274,10 +299,10 @@ async fn start(call: Call, start: Start) -> Result<Value, Error> {
     }
     let max_pages = start.max_pages.unwrap_or(DEFAULT_MAX_PAGES);
     let mut options = json!({"max-pages": max_pages, "max-depth": start.max_depth, "scope": start.scope, "exclude": start.exclude});
-    match start.rules {
-        Some(rules) => options["rules-text"] = rules.into(),
-        None => (options["content"], options["main-content"]) = ("markdown".into(), true.into()),
+    if start.rules.is_none() && start.extract.is_none() {
+        (options["content"], options["main-content"]) = ("markdown".into(), true.into());
     }
+    (options["rules-text"], options["extract"]) = (start.rules.into(), start.extract.into());
     options.as_object_mut().into_iter().for_each(|options| options.retain(|_, value| !value.is_null()));
     let options = scrape::compute(move || Spec::options(&options.to_string())).await?.map_err(Error::bad)?;
     let is_new = call.submit(&name, start.urls, options).await?;

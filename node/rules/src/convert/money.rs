@@ -1,0 +1,59 @@
+//! Amounts of money and their currencies, where no rule states a locale.
+
+use std::sync::LazyLock;
+
+use rustc_hash::FxHashMap;
+
+use super::{Locale, cldr, number, to_ascii};
+
+/// Symbols that are money wherever they stand beside a number, each with its code if it has only one.
+const SYMBOLS: &str = "€=EUR £=GBP $= ¥= ￥= ₹=INR ₽=RUB ₩=KRW ₪=ILS ₫=VND ₺=TRY ₴=UAH ₸=KZT ₱=PHP ₦=NGN ฿=THB ৳=BDT ₼=AZN ₾=GEL ֏=AMD \
+                       US$=USD A$=AUD AU$=AUD C$=CAD CA$=CAD NZ$=NZD HK$=HKD S$=SGD NT$=TWD MX$=MXN R$=BRL zł=PLN Kč=CZK Ft=HUF lei=RON \
+                       Lei=RON лв=BGN грн=UAH тг=KZT руб= р= kr= Kr= kn=HRK Kn=HRK Fr= Rs= Rp=IDR RM=MYR TL=TRY đ=VND 円=JPY 元= 원=KRW \
+                       บาท=THB ر.س=SAR د.إ=AED Euro=EUR euro=EUR euros=EUR";
+/// ISO codes that are also words or units.
+const WORDS: [&str; 12] =
+    ["ALL", "AMD", "BAM", "BOB", "CUP", "GEL", "MAD", "PEN", "SOS", "TOP", "TRY", "USN"];
+
+/// What a text beside a number says about money.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Currency {
+    /// Its ISO 4217 code, unless several currencies have this symbol.
+    pub code: Option<String>,
+    /// Whether it cannot be anything else, as `R` and `ALL` can.
+    pub is_certain: bool,
+}
+
+impl Currency {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let text = text.trim_end_matches('.');
+        static CODES: LazyLock<FxHashMap<&str, &str>> =
+            LazyLock::new(|| SYMBOLS.split(' ').filter_map(|entry| entry.split_once('=')).collect());
+        if let Some(&code) = CODES.get(text) {
+            return Some(Self {
+                code: Some(code.to_owned()).filter(|code| !code.is_empty()),
+                is_certain: true,
+            });
+        }
+        let is_code = text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_uppercase());
+        let is_certain = is_code && !WORDS.contains(&text);
+        cldr::is_currency(text).then(|| Self { code: is_code.then(|| text.to_owned()), is_certain })
+    }
+}
+
+/// The ISO 4217 code for a declared currency.
+pub(crate) fn currency_code(text: &str) -> Option<String> {
+    let text = text.trim();
+    Currency::parse(text).or_else(|| Currency::parse(&text.to_ascii_uppercase()))?.code
+}
+
+/// The one amount in a text. Three digits after a single separator are thousands, unless the currency `has_mils`.
+pub(crate) fn amount(text: &str, has_mils: bool) -> Option<f64> {
+    let text = to_ascii(&text[..text.floor_char_boundary(64)]);
+    let is_comma = text.contains(',');
+    let decided = || number::parse(&text, Locale::parse(if is_comma == has_mils { "de" } else { "en" }).ok());
+    number::parse(&text, None)
+        .or_else(|cause| if cause == number::AMBIGUOUS { decided() } else { Err(cause) })
+        .ok()?
+        .as_f64()
+}

@@ -1,0 +1,142 @@
+//! Who wrote a page and when: from its main entity, its tags, its byline and its URL, in that order.
+
+use std::cell::OnceCell;
+
+use super::byline::{Bylines, without_by};
+use crate::convert;
+use crate::declared::{Class, Found, Source, Subject, Value};
+use crate::document::Document;
+use crate::shown::letters;
+
+const MAX_AUTHORS: usize = 32;
+const AUTHOR_TAGS: [&str; 7] =
+    ["author", "article:author", "dc.creator", "citation_author", "parsely-author", "sailthru.author", "byl"];
+const PUBLISHED_TAGS: [&str; 17] = [
+    "article:published_time",
+    "datepublished",
+    "dc.date.issued",
+    "dcterms.issued",
+    "citation_publication_date",
+    "pubdate",
+    "dc.date",
+    "date",
+    "og:published_time",
+    "og:article:published_time",
+    "dcterms.created",
+    "dcterms.date",
+    "publishdate",
+    "publish-date",
+    "publish_date",
+    "parsely-pub-date",
+    "sailthru.date",
+];
+const MODIFIED_TAGS: [&str; 5] =
+    ["article:modified_time", "og:updated_time", "datemodified", "dcterms.modified", "last-modified"];
+const PAGES: Class = Class { names: &[], endings: &["Page"] };
+
+pub(crate) struct Credits<'d, 'a> {
+    document: &'d Document<'a>,
+    subject: &'d Subject<'d>,
+    /// The page as an entity of its own.
+    page: OnceCell<Subject<'d>>,
+    bylines: OnceCell<Bylines>,
+}
+
+impl<'d, 'a> Credits<'d, 'a> {
+    pub(crate) fn of(document: &'d Document<'a>, subject: &'d Subject<'d>) -> Self {
+        Self { document, subject, page: OnceCell::new(), bylines: OnceCell::new() }
+    }
+
+    pub(super) fn page(&self) -> &Subject<'d> {
+        self.page.get_or_init(|| Subject::of(self.document, PAGES))
+    }
+
+    fn bylines(&self) -> &Bylines {
+        let locale = || convert::Locale::parse(self.document.graph().language).ok();
+        self.bylines.get_or_init(|| Bylines::read(self.document.arranged(), locale()))
+    }
+
+    /// The first stated authors, unless they are only the site or an account and the page names a person.
+    pub(crate) fn authors(&self) -> Found<Vec<String>> {
+        let name = |text: &str| {
+            Some(without_by(text).to_owned()).filter(|it| !it.is_empty() && !it.starts_with("http"))
+        };
+        let declared =
+            |subject: &Subject<'_>| subject.list(&["author"], |value: Value<'_>| name(&value.name()?));
+        let tagged = super::tagged(self.document, &AUTHOR_TAGS)
+            .filter_map(|(text, source)| Some((vec![name(&text)?], source)));
+        let shown =
+            || Some((self.bylines().author()?.split(", ").map(str::to_owned).collect(), Source::Page));
+
+        let sites = Vec::from_iter(self.site_names().map(letters));
+        let is_person =
+            |name: &String| name.contains(' ') && !sites.iter().any(|site| site.contains(&letters(name)));
+        let mut first = None;
+        let stated = declared(self.subject)
+            .into_iter()
+            .chain(std::iter::once_with(|| declared(self.page())).flatten());
+        for (mut names, source) in stated.chain(tagged).chain(std::iter::once_with(shown).flatten()) {
+            names.truncate(MAX_AUTHORS);
+            names.dedup();
+            if names.len() > 1 || names.iter().any(is_person) {
+                return Some((names, source));
+            }
+            first.get_or_insert((names, source));
+        }
+        first
+    }
+
+    /// With the last part of the title, which usually names the site.
+    fn site_names(&self) -> impl Iterator<Item = &str> {
+        let graph = self.document.graph();
+        let last =
+            graph.title.as_deref().and_then(|title| title.rsplit_once(" | ").or(title.rsplit_once(" - ")));
+        graph.tags.get("og:site_name").map(String::as_str).into_iter().chain(last.map(|(_, last)| last))
+    }
+
+    pub(crate) fn published(&self) -> Found<String> {
+        let shown = |is_sure| Some((self.bylines().published(is_sure)?, Source::Page));
+        self.stated("datePublished", &PUBLISHED_TAGS)
+            .or_else(|| shown(true))
+            .or_else(|| Some((date_in_path(self.document.page.url.path())?, Source::Url)))
+            .or_else(|| shown(false))
+    }
+
+    pub(crate) fn modified(&self) -> Found<String> {
+        let shown = || Some((self.bylines().modified.clone()?, Source::Page));
+        self.stated_change().or_else(shown)
+    }
+
+    /// The same without a search of the page, which few would reward.
+    pub(crate) fn stated_change(&self) -> Found<String> {
+        self.stated("dateModified", &MODIFIED_TAGS)
+    }
+
+    /// Whether it has a date that a page such as `About us` would lack.
+    pub(crate) fn is_dated_as_article(&self) -> bool {
+        super::tagged(self.document, &PUBLISHED_TAGS).next().is_some()
+            || date_in_path(self.document.page.url.path()).is_some()
+            || self.bylines().published(false).is_some()
+    }
+
+    fn stated(&self, property: &str, tags: &[&str]) -> Found<String> {
+        let declared =
+            |subject: &Subject<'_>| subject.find(&[property], |value| convert::date(&value.text()?));
+        let tagged = || {
+            super::tagged(self.document, tags)
+                .find_map(|(text, source)| Some((convert::date(&text)?, source)))
+        };
+        declared(self.subject).or_else(|| declared(self.page())).or_else(tagged)
+    }
+}
+
+/// The date in a path such as `/2026/05/03/title`.
+fn date_in_path(path: &str) -> Option<String> {
+    let parts: Vec<&str> = path.split(['/', '-']).collect();
+    parts.windows(3).find_map(|parts| {
+        let is_date =
+            parts.iter().map(|part| part.len()).eq([4, 2, 2]) && ("1990".."2100").contains(&parts[0]);
+        let date = is_date.then(|| chrono::NaiveDate::parse_from_str(&parts.join("-"), "%F").ok())??;
+        Some(date.to_string())
+    })
+}

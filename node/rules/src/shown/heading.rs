@@ -1,0 +1,137 @@
+//! The heading that names a page. It is not always an `h1`, and an `h1` may be the site's logo or the title of a review.
+
+use std::ops::Range;
+
+use ego_tree::NodeId;
+use rustc_hash::FxHashSet;
+
+use super::{Shown, Span, Words, heading_level, letters, link_target, path_of};
+use crate::content::{Ref, tag};
+use crate::declared::Graph;
+
+/// What stands between the parts of a title.
+const SEPARATORS: [&str; 11] = [" | ", " - ", " – ", " — ", " · ", " • ", " :: ", " » ", " / ", "｜", " : "];
+/// Bytes of a heading.
+const MAX_HEADING: usize = 400;
+/// The likeness to the page's title from which an `h1` is believed, and from which another line is.
+const MIN_FOR_H1: f32 = 0.3;
+const MIN_FOR_LINE: f32 = 0.75;
+
+/// The line that names the page.
+pub(crate) struct Heading<'a> {
+    pub node: Ref<'a>,
+    /// Its place in the shown text.
+    pub range: Range<usize>,
+    pub text: String,
+    /// It and its ancestors.
+    pub path: FxHashSet<NodeId>,
+}
+
+impl<'a> Heading<'a> {
+    pub(crate) fn find(shown: &Shown<'a>, graph: &Graph<'_>) -> Option<Self> {
+        let sites: Vec<String> = graph.site_names.iter().map(|name| letters(name)).collect();
+        let titles: Vec<Words> = graph.titles().map(|title| Words::of(title)).collect();
+        let likeness = |span: &Span<'_>| {
+            let words = Words::of(&shown.text[span.range.clone()]);
+            titles.iter().map(|title| title.likeness(&words)).fold(0.0, f32::max)
+        };
+
+        let is_title = |span: &&Span<'_>| {
+            heading_level(span.node) == Some(1)
+                && span.range.len() <= MAX_HEADING
+                && !is_logo(span.node)
+                && !span.node.ancestors().take(4).any(|it| {
+                    link_target(it).is_some() && it.descendants().take(16).any(|it| tag(it.value()) == "img")
+                })
+                && !sites.contains(&letters(&shown.text[span.range.clone()]))
+        };
+        let mut best = likeliest(shown.headings.iter().filter(is_title).cloned(), likeness);
+        // Several that have nothing to do with the title are those of menus or sections.
+        best.take_if(|(_, score)| {
+            *score == 0.0 && !titles.is_empty() && shown.headings.iter().filter(is_title).nth(2).is_some()
+        });
+        if best.as_ref().is_none_or(|(_, score)| *score < MIN_FOR_H1) {
+            let others = shown.headings.iter().filter(|span| heading_level(span.node) > Some(1)).cloned();
+            let is_close = |(_, score): &(Span<'_>, f32)| *score >= MIN_FOR_LINE;
+            best = likeliest(others, likeness)
+                .filter(is_close)
+                .or_else(|| likeliest(lines_like_title(shown, graph), likeness).filter(is_close))
+                .or(best);
+        }
+
+        let (Span { node, range }, _) = best?;
+        Some(Self { node, text: shown.plain(range.clone()), range, path: path_of(node) })
+    }
+}
+
+/// The first of those with the highest score.
+fn likeliest<'a>(
+    spans: impl Iterator<Item = Span<'a>>,
+    score_of: impl Fn(&Span<'a>) -> f32,
+) -> Option<(Span<'a>, f32)> {
+    let mut best: Option<(Span<'a>, f32)> = None;
+    for span in spans {
+        let score = score_of(&span);
+        if best.as_ref().is_none_or(|(_, highest)| score > *highest) {
+            best = Some((span, score));
+        }
+    }
+    best
+}
+
+/// The lines that are about as long as a title, outside links and navigation.
+fn lines_like_title<'a>(shown: &Shown<'a>, graph: &Graph<'_>) -> impl Iterator<Item = Span<'a>> {
+    let lengths: Vec<usize> = graph.titles().map(str::len).collect();
+    shown.lines().filter_map(move |(start, line)| {
+        if !lengths.iter().any(|length| length.abs_diff(line.len()) <= length / 3) {
+            return None;
+        }
+        let node = shown.node_at(start)?.parent()?;
+        let is_navigation = |it: Ref<'_>| matches!(tag(it.value()), "a" | "nav" | "li");
+        let is_beside = std::iter::once(node).chain(node.ancestors()).take(3).any(is_navigation);
+        (!is_beside).then_some(Span { node, range: start..start + line.len() })
+    })
+}
+
+fn is_logo(heading: Ref<'_>) -> bool {
+    let leads_home = |href: &str| {
+        href == "/"
+            || href.trim_end_matches('/').matches('/').count() == 2
+                && href.starts_with("http")
+                && !href.contains('?')
+    };
+    heading.descendants().take(4).chain(heading.parent()).filter_map(link_target).any(leads_home)
+}
+
+/// A title without the name of the site at either end. With `is_title`, any last part after a bar counts as that name.
+pub(crate) fn without_site<'t>(mut title: &'t str, sites: &[String], is_title: bool) -> &'t str {
+    let is_site = |part: &str| {
+        let part = letters(part);
+        sites.iter().map(|site| letters(site)).any(|site| {
+            // `The Courier` stands for `courier.example`, and `Courier Online` for `The Courier`.
+            let (short, long) = if site.len() < part.len() { (&site, &part) } else { (&part, &site) };
+            short == long
+                || short.len() >= 3 && long.len() <= short.len() + 12 && long.contains(short.as_str())
+        })
+    };
+    let whole = title.len();
+    for separator in SEPARATORS {
+        if let Some((rest, last)) = title.rsplit_once(separator)
+            && is_site(last)
+        {
+            title = rest;
+        } else if let Some((first, rest)) = title.split_once(separator)
+            && sites.iter().any(|site| letters(site) == letters(first))
+        {
+            title = rest;
+        }
+    }
+    if is_title
+        && title.len() == whole
+        && let Some((rest, last)) = title.rsplit_once(" | ")
+        && last.len() < 2 * rest.len()
+    {
+        title = rest;
+    }
+    title.trim()
+}

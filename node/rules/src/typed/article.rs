@@ -1,0 +1,72 @@
+//! An article: a declared one, or a text with a heading and a date or byline.
+
+use super::{Column, Item, Kind};
+use crate::content::{self, main::boilerplate::is_beside};
+use crate::declared::{Class, Source, Subject, Target};
+use crate::document::Document;
+use crate::metadata::{self, Credits};
+use crate::shown::link_target;
+
+pub(crate) const KIND: Kind = Kind {
+    name: "article",
+    class: Class { names: &["BlogPosting", "LiveBlogPosting", "Report"], endings: &["Article"] },
+    columns: &[
+        Column::text("headline").expected(),
+        Column::text("authors").list(),
+        Column::date("date_published"),
+        Column::date("date_modified").passing(),
+        Column::text("description"),
+        Column::text("article_body").expected(),
+        Column::text("images").list(),
+    ],
+    read,
+    texts: super::described,
+};
+
+/// Bytes from which a text without a date or a byline is an article.
+const LONG_TEXT: usize = 3_000;
+
+fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
+    let credits = Credits::of(document, subject);
+    let (authors, published) = (credits.authors(), credits.published());
+    let is_front_page = document.page.url.path() == "/" && document.page.url.query().is_none();
+    if is_front_page && !subject.is_certain {
+        return None;
+    }
+
+    let body = content::body(document);
+    if !subject.is_certain {
+        // A site gives all its pages an author in a tag, and a date as a `WebPage`.
+        let is_signed = authors.as_ref().is_some_and(|(_, source)| *source == Source::Page);
+        let is_credited = is_signed || credits.is_dated_as_article() || !subject.entities.is_empty();
+        let is_essay = || body.text.len() >= LONG_TEXT && !is_in_menu(document);
+        let is_other = |kind: &&Kind| kind.name != KIND.name && Subject::of(document, kind.class).is_certain;
+        if !body.is_article || !(is_credited || is_essay()) || super::KINDS.iter().any(is_other) {
+            return None;
+        }
+    }
+
+    let mut item = Item::default();
+    item.set("headline", metadata::headline(document, subject));
+    item.set("authors", authors);
+    item.set("date_published", published);
+    item.set("date_modified", credits.stated_change());
+    item.set(
+        "description",
+        super::paragraphs(subject, "description").or_else(|| metadata::description(document)),
+    );
+    // A page that a script fills in may still declare its text.
+    let declared =
+        super::paragraphs(subject, "articleBody").filter(|(text, _)| text.len() > 4 * body.text.len());
+    item.set("article_body", declared.or((!body.text.is_empty()).then_some((body.text, Source::Page))));
+    item.set("images", super::images(document, subject));
+    Some(item)
+}
+
+/// Whether the site's navigation leads to this page, as it does to its terms and to the pages of a manual.
+fn is_in_menu(document: &Document<'_>) -> bool {
+    let is_own = |href: &str| document.address().target(href) == Target::ThisPage;
+    let mut own_links =
+        document.shown().links.iter().filter(|link| link_target(link.node).is_some_and(is_own)).take(16);
+    own_links.any(|link| link.node.ancestors().any(is_beside))
+}

@@ -1,0 +1,86 @@
+//! An item's own URL, and the id under which a crawl keeps one row for it.
+//!
+//! Templates give every page one canonical URL or one SKU, and a shared id would drop items. So neither counts without further evidence.
+
+use percent_encoding::percent_decode_str;
+use url::Url;
+
+use crate::declared::{Source, Subject, Value};
+use crate::document::Document;
+use crate::shown::{Words, letters};
+
+/// The likeness from which a part of a path is the item's name.
+const NAMED_ALIKE: f32 = 0.7;
+
+/// The URL with its source, and the id.
+pub(super) fn of(
+    document: &Document<'_>,
+    subject: &Subject<'_>,
+    name: &str,
+    sku: Option<&str>,
+) -> ((String, Source), String) {
+    let address = document.address();
+    let page = &address.fetched;
+    let canonical = address.canonical.clone().map(|url| (url, Source::Meta));
+    let declared = subject.find(&["url"], |value: Value<'_>| address.resolve(&value.reference()?));
+    for (mut url, source) in canonical.into_iter().chain(declared) {
+        url.set_fragment(None);
+        if is_own(&url, page, name, sku) {
+            let id = without_scheme(&url);
+            return ((url.into(), source), id);
+        }
+    }
+
+    // The same product is often linked from several categories, and with parameters that change nothing.
+    let id = match (sku, last_segment(page)) {
+        (Some(sku), last) if is_specific(&last) || names_item(&last, name, Some(sku)) => {
+            format!("{}/{last} {sku}", site(page))
+        }
+        (Some(sku), _) => format!("{} {sku} {name}", site(page)),
+        (None, _) => without_scheme(page),
+    };
+    ((page.to_string(), Source::Url), id)
+}
+
+/// Whether a URL that the page states is that of its item, and not one that other items may share.
+fn is_own(url: &Url, page: &Url, name: &str, sku: Option<&str>) -> bool {
+    if site(url) != site(page) {
+        return false;
+    }
+    let last = last_segment(url);
+    if names_item(&last, name, sku) {
+        return true;
+    }
+
+    // Otherwise it may only leave out directories or parameters.
+    let keeps_query = url.query_pairs().all(|pair| page.query_pairs().any(|own| own == pair));
+    let is_telling =
+        is_specific(&last) || url.query().is_some_and(|query| query.contains(|c: char| c.is_ascii_digit()));
+    let is_same = url.query() == page.query() && url.path() == page.path();
+    is_same || last == last_segment(page) && keeps_query && is_telling
+}
+
+/// Whether the last part of a path is a number or a slug, and not the name of a script such as `view2.php`.
+fn is_specific(segment: &str) -> bool {
+    let stem = segment.strip_suffix(".html").unwrap_or(segment);
+    !stem.contains('.') && (stem.contains(|c: char| c.is_ascii_digit()) || Words::of(stem).len() > 2)
+}
+
+fn names_item(segment: &str, name: &str, sku: Option<&str>) -> bool {
+    let stem = segment.strip_suffix(".html").unwrap_or(segment);
+    let has_sku = sku.map(letters).is_some_and(|sku| sku.len() >= 3 && letters(stem).contains(&sku));
+    has_sku || Words::of(stem).likeness(&Words::of(name)) >= NAMED_ALIKE
+}
+
+fn last_segment(url: &Url) -> String {
+    let last = url.path().trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    percent_decode_str(last).decode_utf8_lossy().into_owned()
+}
+
+fn site(url: &Url) -> &str {
+    url[url::Position::BeforeHost..url::Position::AfterPort].trim_start_matches("www.")
+}
+
+fn without_scheme(url: &Url) -> String {
+    format!("{}{}", site(url), &url[url::Position::BeforePath..url::Position::AfterQuery])
+}

@@ -1,0 +1,150 @@
+//! A product. What the page declares is compared with what it shows beside its heading.
+
+mod amounts;
+mod code;
+mod evidence;
+mod place;
+mod price;
+mod pricing;
+mod variants;
+
+use self::evidence::Evidence;
+use self::place::Places;
+use self::price::Prices;
+use self::pricing::Pricing;
+use self::variants::Range;
+use super::offer::{self, number};
+use super::{Column, Item, Kind};
+use crate::content::Ref;
+use crate::declared::{Class, Found, Source, Subject, Value};
+use crate::document::Document;
+use crate::shown::{Shown, Words, letters, without_site};
+
+pub(crate) const KIND: Kind = Kind {
+    name: "product",
+    class: Class {
+        names: &[
+            "Product",
+            "ProductGroup",
+            "ProductModel",
+            "IndividualProduct",
+            "SomeProducts",
+            "Vehicle",
+            "Car",
+            "Motorcycle",
+        ],
+        endings: &[],
+    },
+    columns: &[
+        Column::text("name").expected(),
+        Column::number("price").expected(),
+        Column::number("regular_price").passing(),
+        Column::number("declared_price").passing(),
+        Column::text("currency"),
+        Column::text("availability"),
+        Column::text("sku"),
+        Column::text("gtin"),
+        Column::text("mpn"),
+        Column::text("brand"),
+        Column::text("description"),
+        Column::text("images").list(),
+        Column::text("variants").list().passing(),
+    ],
+    read,
+    texts: super::described,
+};
+
+fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
+    let mut places = Places::around(document.heading());
+    let prices = Prices::around(document, &mut places);
+    let range = Range::of(document, subject);
+    let pricing = Pricing::decide(&prices, &range);
+
+    let declared_sku = range.code(subject, code::identifier);
+    let has_code = declared_sku.is_some();
+    // It may take a script to show the code of the variant that the URL selects.
+    let sku = if range.selected().is_some() {
+        declared_sku
+    } else {
+        code::sku(document, declared_sku, &mut places)
+    };
+    let shows_code = sku.as_ref().is_some_and(|(_, source)| *source == Source::Page);
+    let evidence = Evidence { document, prices: &prices, pricing: &pricing, has_code, shows_code };
+    if !evidence.is_product(subject) {
+        return None;
+    }
+
+    let mut item = Item::default();
+    let as_json = |found: Found<f64>| found.map(|(amount, source)| (number(amount), source));
+    item.set("name", name(document, subject));
+    item.set("price", as_json(pricing.price));
+    item.set("regular_price", as_json(pricing.regular));
+    item.set("declared_price", as_json(pricing.overruled));
+    item.set("currency", pricing.currency);
+    item.set("availability", range.availability().or_else(|| shown_availability(document, &mut places)));
+    item.set("sku", sku);
+    item.set("gtin", range.code(subject, code::gtin));
+    item.set("mpn", range.code(subject, |entity| entity.text("mpn")));
+    item.set("brand", subject.find(&["brand", "manufacturer"], Value::name));
+    item.set("description", super::paragraphs(subject, "description"));
+    item.set("images", super::images(document, subject));
+    item.set("variants", range.to_json(document));
+    Some(item)
+}
+
+/// The text node that shows the price, for the main content to keep.
+pub(crate) fn shown_price<'a>(document: &Document<'a>, subject: &Subject<'_>) -> Option<Ref<'a>> {
+    let prices = Prices::around(document, &mut Places::around(document.heading()));
+    let range = Range::of(document, subject);
+    let pricing = Pricing::decide(&prices, &range);
+    let evidence =
+        Evidence { document, prices: &prices, pricing: &pricing, has_code: false, shows_code: false };
+    let price = pricing.shown.filter(|_| evidence.is_product(subject))?;
+    document.shown().node_at(price.amount.start)
+}
+
+/// The first amount in an element.
+pub(super) fn amount_in(element: Ref<'_>) -> Option<f64> {
+    const MAX_NODES: usize = 64;
+    if element.descendants().nth(MAX_NODES).is_some() {
+        return None;
+    }
+    let text = Shown::of(element).text;
+    amounts::in_text(&text, 0..text.floor_char_boundary(200)).next().map(|amount| amount.value)
+}
+
+/// The declared name, unless that is only a title for search engines around the heading.
+fn name(document: &Document<'_>, subject: &Subject<'_>) -> Found<String> {
+    let heading = super::heading(document);
+    let Some((name, source)) = subject.text("name") else { return heading };
+    let name = without_site(&name, &document.graph().site_names, source == Source::OpenGraph).to_owned();
+    let is_title = source == Source::OpenGraph
+        && heading.as_ref().is_some_and(|(text, _)| Words::of(text).are_in(&Words::of(&name)));
+    if is_title { heading } else { Some((name, source)) }
+}
+
+/// A short line under the heading that begins with `In stock` or the like, unless another contradicts it.
+fn shown_availability(document: &Document<'_>, places: &mut Places) -> Found<&'static str> {
+    /// Bytes of the line, and of the text after the heading in which it is looked for.
+    const MAX_LINE: usize = 40;
+    const AFTER: usize = 1_500;
+    let shown = document.shown();
+    let near = shown.around(document.heading()?.range.clone(), 0, AFTER);
+    let mut found = None;
+    let mut next = near.start;
+    for line in shown.text[near].split_inclusive(['\n', '\t']) {
+        let start = next;
+        next += line.len();
+        let statement = line.rsplit(':').next()?.split(['(', ',']).next()?;
+        if line.len() > MAX_LINE || letters(statement) == "available" {
+            continue;
+        }
+        if let Some(state) = offer::availability(statement)
+            && places.of(shown.node_at(start)?).is_own()
+            && found.replace(state).is_some_and(|earlier| earlier != state)
+        {
+            return None;
+        }
+    }
+    found.map(|state| (state, Source::Page))
+}

@@ -1,0 +1,195 @@
+//! Where a piece of text stands in relation to the page's heading, and what the elements between them say about it.
+
+use ego_tree::NodeId;
+use rustc_hash::FxHashMap;
+
+use crate::content::main::boilerplate::{is_beside, is_unseen, words};
+use crate::content::{Ref, tag};
+use crate::html::attribute;
+use crate::shown::{Heading, heading_level, link_target};
+
+/// Nodes of a card. A larger block is a section of the page.
+const MAX_CARD: usize = 250;
+/// Elements around a text whose classes describe it.
+const NEAR: usize = 3;
+
+/// What the markup says about a text.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Place {
+    /// Elements from the heading up to the one that holds both.
+    pub distance: usize,
+    /// In the card of another product, or in a link.
+    pub is_foreign: bool,
+    /// In the site's frame, or among related things.
+    pub is_beside: bool,
+    pub is_hidden: bool,
+    pub is_struck: bool,
+    pub marks: Marks,
+}
+
+impl Place {
+    /// Whether a reader would take it for a statement about the heading's product.
+    pub(super) fn is_own(self) -> bool {
+        !self.is_foreign && !self.is_beside && !self.is_hidden
+    }
+}
+
+/// What the words of classes and ids say.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Marks {
+    pub price: bool,
+    pub current: bool,
+    pub former: bool,
+    /// An amount that is not the product's price.
+    pub other: bool,
+    pub code: bool,
+}
+
+/// Looks at each element once.
+pub(super) struct Places {
+    distances: FxHashMap<NodeId, usize>,
+    /// For each card, the link with which it begins.
+    cards: FxHashMap<NodeId, Option<NodeId>>,
+}
+
+impl Places {
+    pub(super) fn around(heading: Option<&Heading<'_>>) -> Self {
+        let path = heading.into_iter().flat_map(|it| std::iter::once(it.node).chain(it.node.ancestors()));
+        Self { distances: path.map(|node| node.id()).zip(0..).collect(), cards: FxHashMap::default() }
+    }
+
+    pub(super) fn of(&mut self, text: Ref<'_>) -> Place {
+        let mut place = Place::default();
+        for (level, element) in text.ancestors().enumerate() {
+            if let Some(distance) = self.distances.get(&element.id()) {
+                place.distance = *distance;
+                break;
+            }
+            let node = element.value();
+            let value = |name| attribute(node, name).unwrap_or_default();
+            place.is_foreign |=
+                link_target(element).is_some() || self.card(element).is_some_and(|start| start <= text.id());
+            place.is_beside |= is_beside(element);
+            place.is_hidden |= is_unseen(node);
+            place.is_struck |= matches!(tag(node), "del" | "s" | "strike")
+                || [value("style"), value("class")].iter().any(|it| it.contains("line-through"));
+            if level < NEAR {
+                place.marks.add(element);
+            }
+        }
+        place
+    }
+
+    /// The node from which a block is about another product: its linked name, or all of it if its neighbour is built alike.
+    fn card(&mut self, block: Ref<'_>) -> Option<NodeId> {
+        *self.cards.entry(block.id()).or_insert_with(|| {
+            let links = links_of(block)?;
+            let own = links.first()?;
+            let is_like = |other: Ref<'_>| {
+                tag(other.value()) == tag(block.value())
+                    && first_class(other) == first_class(block)
+                    && links_of(other)
+                        .is_some_and(|it| it.has_figure && it.first().is_some_and(|href| href != own))
+            };
+            let is_element = |it: &Ref<'_>| it.value().is_element();
+            let neighbours = [
+                block.prev_siblings().take(4).find(is_element),
+                block.next_siblings().take(4).find(is_element),
+            ];
+            if neighbours.into_iter().flatten().any(is_like) { Some(block.id()) } else { links.name }
+        })
+    }
+}
+
+fn first_class(element: Ref<'_>) -> &str {
+    attribute(element.value(), "class")
+        .unwrap_or_default()
+        .split_ascii_whitespace()
+        .next()
+        .unwrap_or_default()
+}
+
+/// The links of a small block.
+#[derive(Default)]
+struct Links<'a> {
+    /// The first that names another page: a heading, or a text with the same target as an image.
+    name: Option<NodeId>,
+    image: Option<&'a str>,
+    texts: Vec<&'a str>,
+    /// The target of a link whose text is one word.
+    any: Option<&'a str>,
+    /// Whether the block has a digit.
+    has_figure: bool,
+}
+
+impl<'a> Links<'a> {
+    fn first(&self) -> Option<&'a str> {
+        self.image.or(self.texts.first().copied()).or(self.any)
+    }
+}
+
+fn links_of(block: Ref<'_>) -> Option<Links<'_>> {
+    let mut links = Links::default();
+    for (count, node) in block.descendants().enumerate() {
+        if count > MAX_CARD {
+            return None;
+        }
+        links.has_figure |=
+            node.value().as_text().is_some_and(|text| text.contains(|c: char| c.is_ascii_digit()));
+        let Some(href) = link_target(node) else { continue };
+        let inner = || node.descendants().take(12);
+        if inner().any(|it| tag(it.value()) == "img") {
+            links.image.get_or_insert(href);
+        } else if inner().any(|it| it.value().as_text().is_some_and(|text| text.trim().contains(' '))) {
+            links.texts.push(href);
+        } else if node.has_children() {
+            links.any.get_or_insert(href);
+        }
+        let is_heading = inner().chain(node.parent()).any(|it| heading_level(it).is_some());
+        if is_heading || links.image.is_some_and(|image| links.texts.contains(&image)) {
+            links.name.get_or_insert(node.id());
+        }
+    }
+    Some(links)
+}
+
+impl Marks {
+    fn add(&mut self, element: Ref<'_>) {
+        let value = |name| attribute(element.value(), name).unwrap_or_default();
+        let mut own = Self::default();
+        let names = ["class", "id", "itemprop", "data-testid", "data-test", "data-price-type"].map(value);
+        // These classes name a state of the block, not its content.
+        let names = names
+            .iter()
+            .flat_map(|it| it.split_ascii_whitespace())
+            .filter(|it| !it.starts_with("has-") && !it.starts_with("no-"));
+        for word in names.flat_map(words) {
+            match word.to_ascii_lowercase().as_str() {
+                "sale" | "special" | "now" | "final" | "current" | "new" | "actual" | "reduced" => {
+                    own.current = true
+                }
+                "old" | "was" | "former" | "previous" | "before" | "compare" | "original" | "strike"
+                | "strikethrough" | "striked" | "crossed" | "rrp" | "msrp" | "uvp" | "oldprice"
+                | "listprice" => own.former = true,
+                "shipping" | "delivery" | "saving" | "savings" | "save" | "subtotal" | "minicart"
+                | "installment" | "installments" | "monthly" | "finance" | "deposit" | "warranty" => {
+                    own.other = true
+                }
+                "sku" => own.code = true,
+                word => {
+                    own.price |= ["price", "preis", "prix", "prezzo", "precio", "preco", "prijs", "cena"]
+                        .iter()
+                        .any(|it| word.contains(it))
+                }
+            }
+        }
+        // The innermost mark decides, as in `<div class="price on-sale"><s class="old">`.
+        if !self.current && !self.former {
+            self.current = own.current && !own.former;
+            self.former = own.former;
+        }
+        self.price |= own.price;
+        self.other |= own.other;
+        self.code |= own.code;
+    }
+}

@@ -1,0 +1,89 @@
+//! Decides a product's price, between the declared ones and those that the page shows.
+
+use super::price::{Own, Price, Prices};
+use super::variants::{Range, Variant};
+use crate::declared::{Found, Source};
+
+/// What the page says about the price.
+#[derive(Default)]
+pub(super) struct Pricing<'p, 'g> {
+    pub price: Found<f64>,
+    pub regular: Found<f64>,
+    /// The declared price, if the page shows another.
+    pub overruled: Found<f64>,
+    pub currency: Found<String>,
+    /// Where the page shows the price.
+    pub shown: Option<&'p Price>,
+    /// The variant that has it, or that the page would sell.
+    pub variant: Option<&'p Variant<'g>>,
+}
+
+impl<'p, 'g> Pricing<'p, 'g> {
+    pub(super) fn decide(prices: &'p Prices, range: &'p Range<'g>) -> Self {
+        let own = prices.own();
+        let mut pricing = Self::declared(prices, range, own.as_ref());
+        if let Some(own) = own.filter(|own| pricing.yields_to(own, prices, range)) {
+            pricing.overruled = pricing.price.replace((own.price.amount.value, Source::Page));
+            pricing.shown = Some(own.price);
+        }
+        let Some((price, source)) = pricing.price else { return pricing };
+
+        let offer = pricing.variant.and_then(|variant| variant.offer.as_ref());
+        let struck_out = pricing.shown.and_then(|shown| prices.former(shown));
+        let regular = match struck_out {
+            Some(former) => Some((former.amount.value, Source::Page)),
+            None => offer.and_then(|offer| Some((offer.regular_price?, offer.source))),
+        };
+        pricing.regular = regular.filter(|(regular, _)| *regular > price);
+
+        let symbol = pricing.shown.and_then(|shown| shown.amount.currency.as_ref()?.code.clone());
+        let symbol = symbol.map(|code| (code, Source::Page));
+        let mut offers = offer.into_iter().chain(range.all().filter_map(|variant| variant.offer.as_ref()));
+        let declared = offers.find_map(|offer| Some((offer.currency.clone()?, offer.source)));
+        pricing.currency = if source == Source::Page { symbol.or(declared) } else { declared.or(symbol) };
+        pricing
+    }
+
+    /// The declared price that is shown nearest to the heading, or else that of the first variant that can be bought.
+    fn declared(prices: &'p Prices, range: &'p Range<'g>, own: Option<&Own<'_>>) -> Self {
+        let has_price = |variant: &&Variant<'_>| variant.price().is_some();
+        let priced: Vec<_> = match range.selected().filter(has_price) {
+            Some(selected) => vec![selected],
+            None => range.all().filter(has_price).collect(),
+        };
+
+        let is_own = |price: &Price| own.is_some_and(|own| own.price.has_value(price.amount.value));
+        let shown = priced.iter().filter_map(|variant| Some((*variant, prices.showing(variant.price()?)?)));
+        let shown = shown.min_by_key(|(_, price)| (!is_own(price), price.place.distance, price.amount.start));
+        let variant = match shown {
+            Some((variant, _)) => Some(variant),
+            None => {
+                priced.iter().find(|it| !it.is_sold_out()).or(priced.first()).copied().or(range.all().next())
+            }
+        };
+
+        let price = variant.and_then(|variant| Some((variant.price()?, variant.offer.as_ref()?.source)));
+        Self { price, shown: shown.map(|(_, price)| price), variant, ..Self::default() }
+    }
+
+    /// Whether the price beside the heading replaces the declared one.
+    fn yields_to(&self, own: &Own<'_>, prices: &Prices, range: &Range<'_>) -> bool {
+        let Some((declared, _)) = self.price else { return true };
+        if own.price.has_value(declared) {
+            return false;
+        }
+        if prices.former(own.price).is_some_and(|former| former.has_value(declared)) {
+            return true;
+        }
+        match self.shown {
+            // Only a style sheet strikes it out.
+            Some(shown) => {
+                own.price.place.marks.current
+                    && own.price.amount.value < declared
+                    && own.price.is_beside(shown)
+            }
+            // It may take a script to show the price of the variant that the URL selects.
+            None => own.is_sure && own.price.amount.currency.is_some() && range.selected().is_none(),
+        }
+    }
+}
