@@ -76,6 +76,8 @@ fn column_around(block: Ref<'_>) -> Option<NodeId> {
 fn in_lines(block: Ref<'_>) -> Vec<NodeId> {
     let mut starts: Vec<(Ref<'_>, u32)> = Vec::new();
     let mut at_start = true;
+    // A marked number whose code has not come yet. That code may be in a block of its own, such as the next cell.
+    let mut awaits_code = false;
     for node in block.descendants() {
         let Some(text) = node.value().as_text() else {
             at_start |= Gap::around(tag(node.value())) == Gap::Line || is_line(node);
@@ -90,14 +92,18 @@ fn in_lines(block: Ref<'_>) -> Vec<NodeId> {
         {
             return vec![parent.id()];
         }
-        if at_start && !text.trim().is_empty() {
+        let is_blank = text.trim().is_empty();
+        if awaits_code && !is_blank && !is_named(parent) {
+            (at_start, awaits_code) = (false, false);
+        }
+        if at_start && !is_blank {
             let number = text.trim().trim_end_matches([':', '.', '|', ' ']).parse().ok();
             let is_alone = parent != block && !node.has_siblings();
             match number.filter(|_| is_alone) {
                 Some(number) => starts.push((parent, number)),
                 None => return Vec::new(),
             }
-            at_start = false;
+            (at_start, awaits_code) = (false, is_named(parent));
         }
         at_start |= text.trim_end_matches([' ', '\t']).ends_with('\n');
     }

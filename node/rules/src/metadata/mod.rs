@@ -131,6 +131,14 @@ pub(crate) fn headline(document: &Document<'_>, subject: &Subject<'_>) -> Found<
     let title = || graph.titles().next().map(|title| (title.to_owned(), Source::Meta));
     let (text, source) = declared.or(heading.clone()).or_else(title)?;
 
+    // A label in front that the title of a shared link leaves out is a kicker.
+    let shared = graph.tags.get("og:title").map(|title| without_site(title, &graph.site_names, true));
+    if let Some(shared) = shared
+        && text.strip_suffix(shared).is_some_and(|kicker| kicker.ends_with(": ") || kicker.ends_with(" - "))
+    {
+        return Some((shared.to_owned(), Source::OpenGraph));
+    }
+
     // What follows the heading after a separator is a section or the site.
     let rest = heading.as_ref().and_then(|(heading, _)| text.strip_prefix(heading.as_str()));
     if rest.is_some_and(|rest| rest.starts_with(" | ") || rest.starts_with(" - ")) {

@@ -177,6 +177,17 @@ fn figures_keep_their_meaning() {
             "$10^3$",
         ),
         (Text, "<pre><span class=linenos>3</span>40 + 2\n<span class=linenos>4</span>7</pre>", "40 + 2\n7"),
+        (
+            Markdown,
+            "<pre><table><tr><td class=line-number>1<td class=line>if a:<tr><td class=line-number>2<td class=line>\
+             <tr><td class=line-number>3<td class=line>    <span>42</span></table></pre>",
+            "```\nif a:\n    42\n```",
+        ),
+        (
+            Markdown,
+            "<pre><div><div class=gutter>8</div><div>let a;</div></div><div><div class=gutter>9</div><div>a</div></div></pre>",
+            "```\nlet a;\na\n```",
+        ),
     ] {
         assert_eq!(content(format, false, page), expected);
     }

@@ -57,6 +57,16 @@ fn a_byline_gives_the_author_and_the_date() {
 }
 
 #[test]
+fn a_kicker_is_no_part_of_the_headline() {
+    for (shared, headline) in [("New pumps", "New pumps"), ("Pumps at last", "Harbour: New pumps")] {
+        let found = metadata(&format!(
+            "<meta property=og:title content='{shared}'><article><h1>Harbour: New pumps</h1><p>Text</article>"
+        ));
+        assert_eq!(found["headline"], headline);
+    }
+}
+
+#[test]
 fn the_site_is_neither_the_headline_nor_the_author() {
     let found = metadata(
         "<title>New pumps | The Courier</title><meta name=author content='The Courier'>\
