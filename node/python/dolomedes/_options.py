@@ -23,6 +23,8 @@ class SharedOptions(TypedDict, total=False):
     """Also deliver records and items to parquet, csv, - (standard output; not for a job), clickhouse://HOST/DATABASE, postgres://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)."""
     spool_size: int | str
     """Disk space for records not yet delivered to every sink; fetching pauses when it is full [default: 1GiB]."""
+    extract: Literal["article", "event", "job", "product", "recipe", "auto"]
+    """Extract an item of this kind from each page that is one, without rules; `auto` takes any kind."""
     rules: Path
     """Extract items into OUT/items.jsonl with this YAML rule file; `crawl` reloads it when it changes."""
     rules_text: str | Mapping[str, Any]
@@ -264,6 +266,7 @@ KINDS: dict[str, tuple[str, bool]] = {
     "warc_size": ("SIZE", False),
     "sink": ("SPEC", True),
     "spool_size": ("SIZE", False),
+    "extract": ("KIND", False),
     "rules": ("FILE", False),
     "rules_text": ("YAML", False),
     "arg": ("NAME=VALUE", True),

@@ -333,7 +333,7 @@ impl<'a> Document<'a> {
     }
 
     pub(super) fn heading(&self) -> Option<&Heading<'a>> {
-        self.heading.get_or_init(|| Heading::find(self.shown(), self.graph())).as_ref()
+        self.heading.get_or_init(|| Heading::find(self.shown(), self.graph(), self.address())).as_ref()
     }
 
     pub(super) fn typed_item(&self, extract: Extract) -> Option<&'a Value> {

@@ -53,6 +53,14 @@ impl Address {
         }
     }
 
+    /// Whether a reference is a directory that holds this page.
+    pub(crate) fn is_above(&self, reference: &str) -> bool {
+        let Some(url) = self.resolve(reference).filter(|url| url.query().is_none()) else { return false };
+        let path = plain_path(&self.fetched);
+        url.host() == self.fetched.host()
+            && path.strip_prefix(&plain_path(&url)).is_some_and(|rest| rest.starts_with('/'))
+    }
+
     /// Whether a reference has a query, and the page was requested with all of it.
     pub(crate) fn was_selected(&self, reference: &str) -> bool {
         let Some(url) = self.resolve(reference) else { return false };

@@ -133,11 +133,26 @@ impl Bylines {
             marks.add(word);
         }
         let is_stated_author = property.split(' ').any(|it| it == "author") || value("rel") == "author";
+        // In HTML, an article's `address` is that of its author.
+        marks.author |= tag(node.value()) == "address"
+            && node.ancestors().take(3).any(|it| tag(it.value()) == "article")
+            && short_text(node).is_some_and(|text| without_by(&text) != text);
         if (is_stated_author || marks.author && !marks.other) && self.authors.len() < MAX_FOUND {
             let name = node.descendants().take(MAX_NODES).find(|it| is_name_element(*it)).unwrap_or(node);
             let stated = attribute(name.value(), "content").filter(|text| text.len() <= 4 * MAX_BYTES);
             let text = stated.map(str::to_owned).or_else(|| short_text(name));
-            if let Some(value) = text.and_then(|text| names(without_by(&text))) {
+            if let Some(mut value) = text.and_then(|text| names(without_by(&text))) {
+                // Further authors follow in links that are built like the first.
+                let class = |it: Ref<'_>| {
+                    attribute(it.value(), "class").filter(|_| tag(it.value()) == "a").map(str::to_owned)
+                };
+                if name != node && class(name).is_some() {
+                    for other in name.next_siblings().take(MAX_NODES).filter(|it| class(*it) == class(name)) {
+                        value.extend(
+                            short_text(other).and_then(|text| names(&text)).map(|name| format!(", {name}")),
+                        );
+                    }
+                }
                 let is_link = |it: Ref<'_>| attribute(it.value(), "rel") == Some("author");
                 if is_link(node)
                     && node.prev_siblings().take(4).any(is_link)
@@ -156,7 +171,7 @@ impl Bylines {
         if !is_date || self.dates.len() >= MAX_FOUND {
             return;
         }
-        let exact = ["datetime", "content"]
+        let exact = ["datetime", if tag(node.value()) == "abbr" { "title" } else { "content" }]
             .into_iter()
             .find_map(|name| convert::date(attribute(node.value(), name)?));
         let Some(value) = exact.or_else(|| self.publication_in(&short_text(node)?)) else { return };

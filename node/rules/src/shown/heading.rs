@@ -7,7 +7,7 @@ use rustc_hash::FxHashSet;
 
 use super::{Shown, Span, Words, heading_level, letters, link_target, path_of};
 use crate::content::{Ref, tag};
-use crate::declared::Graph;
+use crate::declared::{Address, Graph};
 
 /// What stands between the parts of a title.
 const SEPARATORS: [&str; 11] = [" | ", " - ", " – ", " — ", " · ", " • ", " :: ", " » ", " / ", "｜", " : "];
@@ -28,9 +28,13 @@ pub(crate) struct Heading<'a> {
 }
 
 impl<'a> Heading<'a> {
-    pub(crate) fn find(shown: &Shown<'a>, graph: &Graph<'_>) -> Option<Self> {
-        let sites: Vec<String> = graph.site_names.iter().map(|name| letters(name)).collect();
-        let titles: Vec<Words> = graph.titles().map(|title| Words::of(title)).collect();
+    pub(crate) fn find(shown: &Shown<'a>, graph: &Graph<'_>, address: &Address) -> Option<Self> {
+        // The logo names the site, also in the title.
+        let logo = shown.headings.first().filter(|first| is_logo_of_directory(first.node, address));
+        let logo = Vec::from_iter(logo.map(|logo| shown.plain(logo.range.clone())));
+        let sites: Vec<String> = graph.site_names.iter().chain(&logo).map(|name| letters(name)).collect();
+        let titles: Vec<Words> =
+            graph.titles().map(|title| Words::of(without_site(title, &logo, false))).collect();
         let likeness = |span: &Span<'_>| {
             let words = Words::of(&shown.text[span.range.clone()]);
             titles.iter().map(|title| title.likeness(&words)).fold(0.0, f32::max)
@@ -46,9 +50,17 @@ impl<'a> Heading<'a> {
                 && !sites.contains(&letters(&shown.text[span.range.clone()]))
         };
         let mut best = likeliest(shown.headings.iter().filter(is_title).cloned(), likeness);
-        // Several that have nothing to do with the title are those of menus or sections.
-        best.take_if(|(_, score)| {
-            *score == 0.0 && !titles.is_empty() && shown.headings.iter().filter(is_title).nth(2).is_some()
+        // Several that have nothing to do with the title are those of menus or sections. A copy for another screen size is no
+        // rival, and neither is the heading of a nested article.
+        let in_article =
+            |span: &Span<'_>| span.node.ancestors().take(4).any(|it| tag(it.value()) == "article");
+        best.take_if(|(first, score)| {
+            let text = |span: &Span<'_>| &shown.text[span.range.clone()];
+            let is_rival =
+                |other: &&Span<'_>| text(other) != text(first) && (in_article(first) || !in_article(other));
+            *score == 0.0
+                && !titles.is_empty()
+                && shown.headings.iter().filter(is_title).filter(is_rival).nth(1).is_some()
         });
         if best.as_ref().is_none_or(|(_, score)| *score < MIN_FOR_H1) {
             let others = shown.headings.iter().filter(|span| heading_level(span.node) > Some(1)).cloned();
@@ -101,6 +113,19 @@ fn is_logo(heading: Ref<'_>) -> bool {
                 && !href.contains('?')
     };
     heading.descendants().take(4).chain(heading.parent()).filter_map(link_target).any(leads_home)
+}
+
+/// Whether an `h1` outside the content leads to the directory of the page, as that of a blog under `/blog/` does.
+fn is_logo_of_directory(heading: Ref<'_>, address: &Address) -> bool {
+    let leads_up = |href: &str| {
+        address.is_above(href)
+            || address.resolve(href).is_some_and(|url| url == address.fetched && url.path().ends_with('/'))
+    };
+    let is_in = |names: &[&str]| heading.ancestors().any(|it| names.contains(&tag(it.value())));
+    heading_level(heading) == Some(1)
+        && heading.children().take(2).filter_map(link_target).any(leads_up)
+        && is_in(&["header"])
+        && !is_in(&["article", "main"])
 }
 
 /// A title without the name of the site at either end. With `is_title`, any last part after a bar counts as that name.

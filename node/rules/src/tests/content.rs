@@ -282,6 +282,14 @@ fn main_content_keeps_what_the_page_is_about() {
             ),
             "£36.50",
         ),
+        (
+            format!(
+                "<title>Shop</title><main>{}<section><h2>About</h2>{text}</section>\
+                 <article><h1>Good</h1><p>It works.</article><article><h1>Loud</h1><p>It hums.</article></main>",
+                "<div><header><h1>Hand pump</h1><p class=price>€12.00</header></div>".repeat(2)
+            ),
+            "Hand pump\n€12.00",
+        ),
         (format!("<article><header><h1>Loaf</h1><p>{lead}</p></header><div>{text}</div></article>"), lead),
     ] {
         let found = content(Text, true, &format!("{MENU}{page}"));

@@ -184,6 +184,68 @@ fn a_page_that_is_no_such_thing_gives_no_item() {
 }
 
 #[test]
+fn a_shop_without_markup_gives_whole_rows() {
+    let text = "A quiet pump for wells of up to thirty metres, with a float.";
+    assert_has(
+        "product",
+        &format!(
+            "<meta name=description content='{text}'><img src=/logo.png alt=Shop><img src=/a.jpg alt='Voucher €50'>\
+             <h1>Voucher €50</h1><p class=price>€45.00<p class=availability>Available<p>{text}\
+             <table><tr><th>UPC<td>036000291452<tr><th>Brand<td>Acme Ltd</table>"
+        ),
+        json!({"price": 45, "availability": "InStock", "gtin": "036000291452", "brand": "Acme Ltd", "description": text,
+            "images": ["https://shop.example/a.jpg"]}),
+    );
+    assert_has(
+        "product",
+        "<meta name=description content='The best shop'><h1>Well pump</h1><p class='stock out'>Out of stock\
+         <table><tr><th>EAN<td>n/a<tr><th>Brand<td>Acme<td>Other</table>",
+        json!({"name": "Well pump", "price": null, "availability": "OutOfStock", "gtin": null, "brand": null, "description": null}),
+    );
+    let filter =
+        format!("<h1>Pumps</h1><label class=stock><input type=checkbox>In stock</label>{}", cards(false));
+    assert_eq!(item_at("product", URL, &filter), Value::Null);
+}
+
+#[test]
+fn a_page_below_a_product_is_one_only_if_it_sells() {
+    let top = "<nav><a href=/p/well-pump>Well pump</a></nav><div><h1>Well pump</h1><p class=price>€249</p>";
+    for (rest, is_product) in
+        [("<form><textarea></textarea></form>", false), ("<button>Add to cart</button>", true)]
+    {
+        assert_eq!(
+            item_at("product", &format!("{URL}/more"), &format!("{top}{rest}")).is_object(),
+            is_product,
+            "{rest}"
+        );
+    }
+}
+
+#[test]
+fn a_blog_without_markup_gives_one_row_for_each_post() {
+    let blog = |title: &str, text: &str| {
+        format!(
+            "<title>Marsh Blog - {title}</title><header><h1><a href=/blog/>Marsh Blog</a></h1></header><article>\
+             <h2><a href=/blog/notes.html>Field notes</a></h2>{text}<footer><abbr class=published title=2026-05-03T10:30:00Z>Sunday</abbr>\
+             <address>By <a class=fn href=/a>Ann Lee</a> <a class=fn href=/b>Bo Berg</a></address></footer></article>"
+        )
+    };
+    for text in [prose(6), "<p>Back next week.</p>".to_owned()] {
+        let post = item_at("article", "https://shop.example/blog/notes.html", &blog("Field notes", &text));
+        assert_eq!(
+            [&post["headline"], &post["authors"], &post["date_published"]],
+            [&json!("Field notes"), &json!(["Ann Lee", "Bo Berg"]), &json!("2026-05-03T10:30:00Z")]
+        );
+        for path in ["tag/reeds.html", ""] {
+            assert_eq!(
+                item_at("article", &format!("https://shop.example/blog/{path}"), &blog("Reeds", &text)),
+                Value::Null
+            );
+        }
+    }
+}
+
+#[test]
 fn a_product_never_takes_the_values_of_a_carousel() {
     let own = json_ld(json!({"@type": "Product", "name": "Well pump", "sku": "WP"}));
     assert_has(

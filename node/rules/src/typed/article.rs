@@ -1,11 +1,11 @@
 //! An article: a declared one, or a text with a heading and a date or byline.
 
 use super::{Column, Item, Kind};
-use crate::content::{self, main::boilerplate::is_beside};
+use crate::content::{self, main::boilerplate::is_beside, tag};
 use crate::declared::{Class, Source, Subject, Target};
 use crate::document::Document;
 use crate::metadata::{self, Credits};
-use crate::shown::link_target;
+use crate::shown::{Heading, Span, link_target};
 
 pub(crate) const KIND: Kind = Kind {
     name: "article",
@@ -41,7 +41,12 @@ fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
         let is_credited = is_signed || credits.is_dated_as_article() || !subject.entities.is_empty();
         let is_essay = || body.text.len() >= LONG_TEXT && !is_in_menu(document);
         let is_other = |kind: &&Kind| kind.name != KIND.name && Subject::of(document, kind.class).is_certain;
-        if !body.is_article || !(is_credited || is_essay()) || super::KINDS.iter().any(is_other) {
+        let is_in_post =
+            |heading: &Heading<'_>| heading.node.ancestors().take(3).any(|it| tag(it.value()) == "article");
+        let is_note =
+            || is_signed && credits.is_dated_as_article() && document.heading().is_some_and(is_in_post);
+        let is_text = body.is_article && (is_credited || is_essay()) || is_note();
+        if !is_text || is_archive(document) || super::KINDS.iter().any(is_other) {
             return None;
         }
     }
@@ -61,6 +66,20 @@ fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
     item.set("article_body", declared.or((!body.text.is_empty()).then_some((body.text, Source::Page))));
     item.set("images", super::images(document, subject));
     Some(item)
+}
+
+/// Whether the page shows another page's post, as that of a tag may. The post's heading then links to that page.
+fn is_archive(document: &Document<'_>) -> bool {
+    let address = document.address();
+    let is_in_post = |span: &&Span<'_>| span.node.ancestors().take(3).any(|it| tag(it.value()) == "article");
+    let first_post = || Some(document.shown().headings.iter().find(is_in_post)?.node);
+    let Some(heading) = document.heading().map(|heading| heading.node).or_else(first_post) else {
+        return false;
+    };
+    heading.children().take(2).filter_map(link_target).any(|href| {
+        address.target(href) == Target::OtherPage
+            && address.resolve(href).is_some_and(|url| url.host() == address.fetched.host())
+    })
 }
 
 /// Whether the site's navigation leads to this page, as it does to its terms and to the pages of a manual.

@@ -7,6 +7,7 @@ use crate::content::{Ref, tag};
 use crate::declared::{Source, Subject};
 use crate::document::Document;
 use crate::html::attribute;
+use crate::shown::{Span, link_target};
 
 /// Prices of other products from which a page without one of its own is a list.
 const MIN_CARDS: usize = 3;
@@ -21,6 +22,8 @@ pub(super) struct Evidence<'e, 'a> {
     /// Whether the page declares a SKU, and whether it shows a code under a label.
     pub has_code: bool,
     pub shows_code: bool,
+    /// Whether its heading is followed by a statement such as `Out of stock`.
+    pub shows_stock: bool,
 }
 
 impl Evidence<'_, '_> {
@@ -34,7 +37,7 @@ impl Evidence<'_, '_> {
         if !subject.is_certain && !is_shared {
             return match variant {
                 Some(_) => shown.is_some() || self.document.heading().is_none(),
-                None => self.looks_like_product(),
+                None => (self.shows_stock || self.looks_like_product()) && !self.is_view_of_product(),
             };
         }
         if offer.is_some() && !is_range {
@@ -68,6 +71,17 @@ impl Evidence<'_, '_> {
         let has_other_heading =
             headings.any(|it| between.contains(&it.range.start) && between.contains(&it.range.end));
         is_marked && is_sure && !has_other_heading || (is_marked || is_sure) && self.can_be_ordered()
+    }
+
+    /// A product's reviews and forms repeat its name and price. They lie below its page, link to it by name, and sell nothing.
+    fn is_view_of_product(&self) -> bool {
+        let (shown, address) = (self.document.shown(), self.document.address());
+        let Some(heading) = self.document.heading() else { return false };
+        let is_to_product = |link: &Span<'_>| {
+            shown.text[link.range.clone()] == shown.text[heading.range.clone()]
+                && link_target(link.node).is_some_and(|href| address.is_above(href))
+        };
+        shown.links.iter().any(is_to_product) && !self.can_be_ordered()
     }
 
     /// Whether the element around the heading and the price has a way to order.

@@ -6,6 +6,7 @@ mod evidence;
 mod place;
 mod price;
 mod pricing;
+mod unmarked;
 mod variants;
 
 use self::evidence::Evidence;
@@ -13,12 +14,12 @@ use self::place::Places;
 use self::price::Prices;
 use self::pricing::Pricing;
 use self::variants::Range;
-use super::offer::{self, number};
+use super::offer::number;
 use super::{Column, Item, Kind};
 use crate::content::Ref;
 use crate::declared::{Class, Found, Source, Subject, Value};
 use crate::document::Document;
-use crate::shown::{Shown, Words, letters, without_site};
+use crate::shown::{Shown, Words, without_site};
 
 pub(crate) const KIND: Kind = Kind {
     name: "product",
@@ -69,7 +70,10 @@ fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
         code::sku(document, declared_sku, &mut places)
     };
     let shows_code = sku.as_ref().is_some_and(|(_, source)| *source == Source::Page);
-    let evidence = Evidence { document, prices: &prices, pricing: &pricing, has_code, shows_code };
+    let stock = unmarked::stock(document, &mut places);
+    let shows_stock = stock.as_ref().is_some_and(|stock| stock.is_telling);
+    let evidence =
+        Evidence { document, prices: &prices, pricing: &pricing, has_code, shows_code, shows_stock };
     if !evidence.is_product(subject) {
         return None;
     }
@@ -81,13 +85,22 @@ fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
     item.set("regular_price", as_json(pricing.regular));
     item.set("declared_price", as_json(pricing.overruled));
     item.set("currency", pricing.currency);
-    item.set("availability", range.availability().or_else(|| shown_availability(document, &mut places)));
+    item.set("availability", range.availability().or(stock.map(|stock| (stock.state, Source::Page))));
     item.set("sku", sku);
-    item.set("gtin", range.code(subject, code::gtin));
+    item.set("gtin", range.code(subject, code::gtin).or_else(|| unmarked::gtin(document, &mut places)));
     item.set("mpn", range.code(subject, |entity| entity.text("mpn")));
-    item.set("brand", subject.find(&["brand", "manufacturer"], Value::name));
-    item.set("description", super::paragraphs(subject, "description"));
-    item.set("images", super::images(document, subject));
+    let brand = subject.find(&["brand", "manufacturer"], Value::name);
+    item.set(
+        "brand",
+        brand.or_else(|| {
+            Some((unmarked::row(document, &mut places, &["brand", "manufacturer"])?, Source::Page))
+        }),
+    );
+    item.set(
+        "description",
+        super::paragraphs(subject, "description").or_else(|| unmarked::description(document, &mut places)),
+    );
+    item.set("images", super::images(document, subject).or_else(|| unmarked::images(document, &mut places)));
     item.set("variants", range.to_json(document));
     Some(item)
 }
@@ -97,8 +110,14 @@ pub(crate) fn shown_price<'a>(document: &Document<'a>, subject: &Subject<'_>) ->
     let prices = Prices::around(document, &mut Places::around(document.heading()));
     let range = Range::of(document, subject);
     let pricing = Pricing::decide(&prices, &range);
-    let evidence =
-        Evidence { document, prices: &prices, pricing: &pricing, has_code: false, shows_code: false };
+    let evidence = Evidence {
+        document,
+        prices: &prices,
+        pricing: &pricing,
+        has_code: false,
+        shows_code: false,
+        shows_stock: false,
+    };
     let price = pricing.shown.filter(|_| evidence.is_product(subject))?;
     document.shown().node_at(price.amount.start)
 }
@@ -121,30 +140,4 @@ fn name(document: &Document<'_>, subject: &Subject<'_>) -> Found<String> {
     let is_title = source == Source::OpenGraph
         && heading.as_ref().is_some_and(|(text, _)| Words::of(text).are_in(&Words::of(&name)));
     if is_title { heading } else { Some((name, source)) }
-}
-
-/// A short line under the heading that begins with `In stock` or the like, unless another contradicts it.
-fn shown_availability(document: &Document<'_>, places: &mut Places) -> Found<&'static str> {
-    /// Bytes of the line, and of the text after the heading in which it is looked for.
-    const MAX_LINE: usize = 40;
-    const AFTER: usize = 1_500;
-    let shown = document.shown();
-    let near = shown.around(document.heading()?.range.clone(), 0, AFTER);
-    let mut found = None;
-    let mut next = near.start;
-    for line in shown.text[near].split_inclusive(['\n', '\t']) {
-        let start = next;
-        next += line.len();
-        let statement = line.rsplit(':').next()?.split(['(', ',']).next()?;
-        if line.len() > MAX_LINE || letters(statement) == "available" {
-            continue;
-        }
-        if let Some(state) = offer::availability(statement)
-            && places.of(shown.node_at(start)?).is_own()
-            && found.replace(state).is_some_and(|earlier| earlier != state)
-        {
-            return None;
-        }
-    }
-    found.map(|state| (state, Source::Page))
 }

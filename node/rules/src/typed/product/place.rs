@@ -43,6 +43,7 @@ pub(super) struct Marks {
     /// An amount that is not the product's price.
     pub other: bool,
     pub code: bool,
+    pub stock: bool,
 }
 
 /// Looks at each element once.
@@ -176,6 +177,7 @@ impl Marks {
                     own.other = true
                 }
                 "sku" => own.code = true,
+                "stock" | "availability" => own.stock = true,
                 word => {
                     own.price |= ["price", "preis", "prix", "prezzo", "precio", "preco", "prijs", "cena"]
                         .iter()
@@ -191,5 +193,6 @@ impl Marks {
         self.price |= own.price;
         self.other |= own.other;
         self.code |= own.code;
+        self.stock |= own.stock;
     }
 }

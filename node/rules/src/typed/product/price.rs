@@ -122,7 +122,14 @@ impl Prices {
 
     /// The nearest price that stands alone or is marked as one.
     pub(super) fn own(&self) -> Option<Own<'_>> {
-        let claims = Vec::from_iter(self.all.iter().filter(|price| price.has_claim()));
+        let mut claims = Vec::from_iter(self.all.iter().filter(|price| price.has_claim()));
+        // An amount in the heading may be a part of the name, as on a gift card.
+        let is_in_name =
+            |price: &Price| self.heading.contains(&price.amount.start) && !price.place.marks.price;
+        if claims.iter().any(|price| price.place.marks.price) {
+            claims.retain(|price| !is_in_name(price));
+        }
+
         let nearest = claims.iter().map(|price| price.place.distance).min()?;
         let mut rivals = Vec::from_iter(claims.into_iter().filter(|price| price.place.distance == nearest));
         let preferences: [&dyn Fn(&Price) -> bool; 6] = [
