@@ -35,8 +35,8 @@ pub struct Session {
 struct Inner {
     client: Client,
     number: u64,
-    /// False once it has ended, or may have.
-    alive: watch::Receiver<bool>,
+    /// See [`Session::valid_until`].
+    until: watch::Receiver<Instant>,
     keeper: tokio::task::JoinHandle<()>,
 }
 
@@ -68,8 +68,14 @@ impl Session {
 
     /// Returns once the session has ended, or may have ended because the cluster cannot be reached.
     pub async fn ended(&self) {
-        let mut alive = self.inner.alive.clone();
-        let _ = alive.wait_for(|alive| !alive).await;
+        let mut until = self.valid_until();
+        while until.changed().await.is_ok() {}
+    }
+
+    /// The time before which the session cannot expire. It moves with each keepalive, and the channel closes when the session has
+    /// [ended](Self::ended). Work under a lock must stop before that time, or it may overlap with the next holder's.
+    pub fn valid_until(&self) -> watch::Receiver<Instant> {
+        self.inner.until.clone()
     }
 
     /// Waits for a lock. Returns `None` if it was not granted by `deadline`.
@@ -173,9 +179,9 @@ impl Client {
             .await?;
         operation.answered();
         let ttl = Duration::from_millis(reply.ttl_ms);
-        let (telling, alive) = watch::channel(true);
-        let keeper = tokio::spawn(keep_alive(self.clone(), reply.session, ttl, opened, telling));
-        let inner = Inner { client: self.clone(), number: reply.session, alive, keeper };
+        let (renewed, until) = watch::channel(opened + ttl);
+        let keeper = tokio::spawn(keep_alive(self.clone(), reply.session, ttl, renewed));
+        let inner = Inner { client: self.clone(), number: reply.session, until, keeper };
         Ok(Session { inner: Arc::new(inner) })
     }
 
@@ -206,22 +212,19 @@ impl Client {
 }
 
 /// Sends keepalives. The TTL is counted from when each is sent, so the session expires here before it does in the cluster.
-async fn keep_alive(
-    client: Client,
-    session: u64,
-    ttl: Duration,
-    opened: Instant,
-    alive: watch::Sender<bool>,
-) {
+async fn keep_alive(client: Client, session: u64, ttl: Duration, renewed: watch::Sender<Instant>) {
     let one_try = (ttl / KEEPALIVES_PER_TTL).max(MIN_KEEPALIVE_TIMEOUT);
-    let (mut until, mut timeout) = (opened + ttl, one_try);
+    let (mut until, mut timeout) = (*renewed.borrow(), one_try);
     loop {
         let asked = Instant::now();
         let request = KeepAliveRequest { sessions: vec![session] };
         let call =
             client.locks(request, |mut client, request| async move { client.keep_alive(request).await });
         match tokio::time::timeout_at((asked + timeout).min(until), call).await {
-            Ok(Ok(reply)) if reply.alive == [true] => (until, timeout) = (asked + ttl, one_try),
+            Ok(Ok(reply)) if reply.alive == [true] => {
+                (until, timeout) = (asked + ttl, one_try);
+                renewed.send_replace(until);
+            }
             Ok(Ok(_)) => break,
             _ if Instant::now() >= until => break,
             Ok(Err(_)) => {}
@@ -233,5 +236,4 @@ async fn keep_alive(
         }
         sleep(ttl / KEEPALIVES_PER_TTL).await;
     }
-    alive.send_replace(false);
 }

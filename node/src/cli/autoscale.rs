@@ -13,15 +13,7 @@ use dolomedes_server::scaling::{INTERVAL, Policy, Stabilizer};
 use serde_json::json;
 use tokio::process::Command;
 
-use super::{
-    Exit,
-    child::{Running, Supervised},
-    outdated,
-    scaling::PolicyArgs,
-    signals::Signals,
-    time::time,
-    to::To,
-};
+use super::{Exit, child::Supervised, outdated, scaling::PolicyArgs, signals::Signals, time::time, to::To};
 
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
@@ -103,7 +95,7 @@ fn start(words: &[String], workers: u32) -> anyhow::Result<Option<Supervised>> {
     let mut command = Command::new(program);
     command.args(arguments.iter().map(|argument| argument.replace("{}", &workers)));
     command.env("DOLOMEDES_WORKERS", workers).stdin(Stdio::null()).stdout(std::io::stderr());
-    let started = Supervised::start(&mut command, false, &Running::default());
+    let started = Supervised::start(&mut command);
     started.map(Some).with_context(|| format!("cannot run `{program}`; check the command after `--`"))
 }
 

@@ -15,7 +15,7 @@ use tokio::process::Command;
 
 use super::{
     Exit, Usage,
-    child::{Running, STOP_TIMEOUT, Supervised, code},
+    child::{Ending, Lease, Leased, code},
     signals::Signals,
     to::To,
 };
@@ -33,7 +33,7 @@ pub(super) struct LockArgs {
 enum LockCommand {
     /// Run a command while holding a lock; it is stopped if the lock is lost. The exit code is the command's
     ///
-    /// The command's child processes are stopped with it, unless standard input is a terminal.
+    /// The command and its child processes end before the lock passes on, even if this process is killed.
     Run {
         #[command(flatten)]
         to: To,
@@ -106,7 +106,8 @@ async fn execute(command: LockCommand) -> anyhow::Result<Exit> {
                 client.open_session(Duration::from_secs(ttl)).await.context("cannot open a session")?;
             let lock = session.acquire(&name, Duration::from_secs(wait)).await?;
             let lock = lock.with_context(|| format!("timed out after {wait} s waiting for lock `{name}`; raise --wait, or see its holder with `lock show`"))?;
-            let ending = run_under(&lock, &name, &command).await;
+            let lease = Lease { until: session.valid_until(), ttl: Duration::from_secs(ttl) };
+            let ending = run_under(&lock, lease, &name, &command).await;
             // Release the lock unless it was lost, so that waiters need not wait for the TTL.
             if !matches!(ending, Ok(Exit::Failed)) {
                 let _ = lock.release().await;
@@ -117,21 +118,29 @@ async fn execute(command: LockCommand) -> anyhow::Result<Exit> {
     }
 }
 
-async fn run_under(lock: &Lock, name: &str, words: &[OsString]) -> anyhow::Result<Exit> {
+async fn run_under(lock: &Lock, mut lease: Lease, name: &str, words: &[OsString]) -> anyhow::Result<Exit> {
     let (program, args) = words.split_first().context("expected a command after `--`")?;
     let mut command = Command::new(program);
     command.args(args).env(FENCE, lock.fence().to_string());
+
+    // The grant may be old, if this process was suspended while it waited.
+    if !lease.confirm().await {
+        eprintln!(
+            "dolomedes: lost the lock `{name}` before the command could start (a longer --ttl tolerates longer outages)"
+        );
+        return Ok(Exit::Failed);
+    }
+
     let mut signals = Signals::listen()?;
-    let child = Supervised::start(&mut command, stdin().is_terminal(), &Running::default());
-    let mut child = child.with_context(|| format!("cannot run `{}`", program.to_string_lossy()))?;
-    let ended = tokio::select! {
-        ended = child.wait() => ended?,
-        () = lock.lost() => {
-            eprintln!("dolomedes: lost the lock `{name}`; stopping the command (a longer --ttl tolerates longer outages)");
-            child.stop(STOP_TIMEOUT).await?;
-            return Ok(Exit::Failed);
-        }
-        _ = signals.next() => child.stop(STOP_TIMEOUT).await?,
+    let child = Leased::start(&mut command, stdin().is_terminal(), lease);
+    let child = child.with_context(|| format!("cannot run `{}`", program.to_string_lossy()))?;
+    let on_loss = || {
+        eprintln!(
+            "dolomedes: lost the lock `{name}`; stopping the command (a longer --ttl tolerates longer outages)"
+        )
     };
-    Ok(Exit::As(code(ended)))
+    Ok(match child.finish(signals.next(), on_loss).await? {
+        Ending::Exited(status) | Ending::Interrupted(_, status) => Exit::As(code(status)),
+        Ending::Lost => Exit::Failed,
+    })
 }

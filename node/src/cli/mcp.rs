@@ -109,7 +109,7 @@ fn start_server() -> anyhow::Result<Supervised> {
     arguments.iter_mut().find(|it| *it == "mcp").into_iter().for_each(|it| *it = "serve".into());
     let mut command = Command::new("/proc/self/exe");
     command.arg0("dolomedes").args(arguments).stdin(Stdio::null()).stdout(Stdio::null());
-    Supervised::start(&mut command, false, &Arc::default()).context("cannot start `dolomedes serve`")
+    Supervised::start(&mut command).context("cannot start `dolomedes serve`")
 }
 
 fn read_lines(lines: &mpsc::Sender<Vec<u8>>) {

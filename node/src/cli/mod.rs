@@ -161,6 +161,9 @@ pub(crate) enum Exit {
 
 /// Parses the arguments, runs the command and turns the result into an exit code.
 pub fn main() -> ExitCode {
+    if std::env::args_os().next().is_some_and(|name| name == child::guard::NAME) {
+        return child::guard::run();
+    }
     if let [_, command, request] = &std::env::args_os().collect::<Vec<_>>()[..]
         && command == dolomedes_items::documents::COMMAND
     {

@@ -7,7 +7,10 @@ use std::{
 
 use dolomedes_storage::{Error, Result, file, log::LogSync};
 
-use crate::group::rebuild::make_sole_voter;
+use crate::{
+    command::{Extension, skip::SkipNumbers},
+    group::rebuild::make_sole_voter,
+};
 
 fn marker(dir: &Path, group: u32) -> PathBuf {
     dir.join(format!("REBUILD-{group}"))
@@ -22,9 +25,25 @@ pub fn request(dir: &Path, group: u32) -> Result<()> {
 }
 
 /// Carries out the requests, before the groups are opened. Safe to repeat after a crash.
-pub(super) async fn carry_out(dir: &Path, sync: &Arc<LogSync>, node: u64, last_group: u32) -> Result<()> {
+pub(super) async fn carry_out(
+    dir: &Path,
+    sync: &Arc<LogSync>,
+    node: u64,
+    last_group: u32,
+    cluster_version: u32,
+    now_ms: u64,
+) -> Result<()> {
     for group in (1..=last_group).filter(|group| marker(dir, *group).exists()) {
-        make_sole_voter(sync, group, node).await?;
+        // Clients may have kept numbers from entries that only the lost members had.
+        let skip = Extension::SkipNumbers(SkipNumbers { now_ms }).to_command(cluster_version);
+        if let Err(refusal) = &skip {
+            tracing::warn!(
+                group,
+                "message ids and fencing tokens of lost writes may be given out again: {refusal}"
+            );
+        }
+        make_sole_voter(sync, group, node, skip.into_iter().collect()).await?;
+
         let path = marker(dir, group);
         std::fs::remove_file(&path)
             .and_then(|()| file::sync(dir))

@@ -30,6 +30,7 @@ use crate::{
     command::{
         Command, Extension, FirstNode, Reply, TokenHash,
         placement::{RestorePart, SetPlacement},
+        skip::SkipNumbers,
     },
     group::restored::{self, RestoredGroup},
     machine::read::State,
@@ -54,8 +55,8 @@ pub struct NewCluster {
     pub version: String,
     /// The hash of its initial access token.
     pub access: Option<TokenHash>,
-    /// The current Unix time in milliseconds. Lock fencing tokens continue from it in microseconds, so they exceed any
-    /// issued since the cut by the old cluster or an earlier restore.
+    /// The current Unix time in milliseconds. Revisions, ids and fencing tokens continue from it in microseconds, so they
+    /// exceed any issued since the cut by the old cluster or an earlier restore.
     pub now_ms: u64,
 }
 
@@ -156,7 +157,8 @@ impl Restore {
 
     /// Leaves the queue groups to the node that joins with this directory. Durable on return.
     #[doc(hidden)]
-    pub fn finish_later_part(mut self, part: &RestorePart) -> Result<()> {
+    pub fn finish_later_part(mut self, part: &RestorePart, now_ms: u64) -> Result<()> {
+        self.skip_numbers(now_ms)?;
         self.store_added_groups()?;
         // Without a position, its rows are removed as leftovers at the first start.
         self.groups.remove(&META);
@@ -172,10 +174,10 @@ impl Restore {
         let NewCluster { cluster, uuid, version, access, now_ms } = new;
         let version = label(&version, MAX_CLUSTER_VERSION);
         let first = FirstNode { node, uuid, address: NO_ADDRESS.to_owned(), version };
-        let fence = now_ms.saturating_mul(1_000);
-        let founded = self.group(META)?.step(|machine, rows, index| {
-            machine.refound(rows, index, cluster, (&first, access.as_ref()), fence)
-        })?;
+        self.skip_numbers(now_ms)?;
+        let founded = self
+            .group(META)?
+            .step(|machine, rows, index| machine.refound(rows, index, cluster, (&first, access.as_ref())))?;
         let Reply::Bootstrapped(founded) = founded else {
             return Err(Error::corrupt("the snapshot", format!("it holds no cluster: {founded:?}")));
         };
@@ -214,6 +216,16 @@ impl Restore {
         Watermark::create(self.dir.floor(), node)?;
         Watermark::open(self.dir.floor(), node)?.raise_cluster_version(MAX_CLUSTER_VERSION)?;
         self.dir.complete(Identity::new(cluster, uuid, node))
+    }
+
+    /// Clients may have kept numbers that the old cluster gave out after the cut.
+    fn skip_numbers(&mut self, now_ms: u64) -> Result<()> {
+        let skip = Extension::SkipNumbers(SkipNumbers { now_ms }).to_command(MAX_CLUSTER_VERSION);
+        let skip = skip.map_err(|refusal| Error::Engine(refusal.to_string()))?;
+        for group in self.groups.values_mut() {
+            group.apply(vec![skip.clone()])?;
+        }
+        Ok(())
     }
 
     /// Returns the last group that was added after the bootstrap.

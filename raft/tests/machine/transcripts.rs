@@ -345,6 +345,10 @@ impl Scenario {
                 };
                 Extension::SetPlacement(set).to_command(3).unwrap()
             }
+            "skip" => {
+                let skip = dolomedes_raft::command::skip::SkipNumbers { now_ms: words.number() };
+                Extension::SkipNumbers(skip).to_command(6).unwrap()
+            }
             "repeat" => {
                 let repeat = dolomedes_raft::command::repeat::Repeat {
                     queue: self.queue(words.next()),

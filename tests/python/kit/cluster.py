@@ -44,9 +44,10 @@ class Cluster:
         return ",".join(node.address for node in self.up())
 
     def start(self, *command: object) -> Child:
-        if self.nodes[0].tls:
-            return dolomedes(*command, *self.up()[0].target())
-        return dolomedes(*command, "--insecure", "--to", self.addresses())
+        target = self.up()[0].target() if self.nodes[0].tls else ["--insecure", "--to", self.addresses()]
+        # What follows `--` belongs to another program.
+        end = command.index("--") if "--" in command else len(command)
+        return dolomedes(*command[:end], *target, *command[end:])
 
     def __call__(self, *command: object, code: int | None = 0) -> Child:
         return self.start(*command).finish(code, self.timeout)

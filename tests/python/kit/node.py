@@ -25,11 +25,13 @@ class Node(Child, HttpApi):
         data: Path | None = None,
         tls: bool = False,
         host: str = "127.0.0.1",
+        port: int = 0,
         logs: Path | None = None,
         environment: dict[str, str] | None = None,
         cwd: Path | None = None,
     ) -> None:
         self.flags, self.command, self.host, self.logs = flags, command, host, logs
+        self.listen = f"{host}:{port}"
         self.data = data or temporary_directory() / "data"
         self.tls = tls or command == "serve"
         self.id = 0
@@ -38,7 +40,7 @@ class Node(Child, HttpApi):
 
     def command_line(self) -> list[object]:
         security = [] if self.tls else ["--insecure"]
-        return [binary(), self.command, "--listen", f"{self.host}:0", "--data-dir", self.data, *security, *self.flags]
+        return [binary(), self.command, "--listen", self.listen, "--data-dir", self.data, *security, *self.flags]
 
     def wait_until_ready(self) -> None:
         up = self.announced(r"node (\d+) of cluster \S+ is up.* (\S+)\n")
@@ -78,7 +80,10 @@ class Node(Child, HttpApi):
 
     def has_sent(self, request: Request) -> bool:
         """Whether a request that awaits its response is this node's, so that a site can treat the nodes differently."""
-        client, server = request.ports
+        return self.has_connection(*request.ports)
+
+    def has_connection(self, client: int, server: int) -> bool:
+        """Whether it has opened the connection between these ports."""
         row = re.search(rf":{client:04X} \w+:{server:04X} 01(?: +\S+){{5}} +(\d+)", Path("/proc/net/tcp").read_text())
         with suppress(OSError):
             for descriptor in Path(f"/proc/{self.process.pid}/fd").iterdir():

@@ -111,6 +111,14 @@ def test_one_group_is_rebuilt_from_a_survivor():
     waiting.finish()
     assert {job["name"] for job in cluster.json("job", "list")} == set(groups)
 
+    # A queue's group follows from its name, so some of these are in a rebuilt one. Its ids skip those of any lost write.
+    for number in range(40):
+        cluster("queue", "create", name := f"mail{number}")
+        cluster("queue", "put", name, "hello")
+        if int(cluster.json("queue", "take", name)["id"].partition(".")[0]) > 10**15:
+            return
+    raise AssertionError("no group has skipped its ids")
+
 
 @pytest.mark.parametrize(("status", "code"), [(403, "RequestTimeTooSkewed"), (400, "InvalidRegion"), (404, "NoSuchBucket")])
 def test_s3_errors_keep_their_code_and_cause(monkeypatch, status, code):

@@ -17,6 +17,7 @@ use super::{
     feed::{Feeds, LockEvent},
     read, submit, there, unexpected,
 };
+use crate::rpc::deposed;
 
 const DEFAULT_TTL_MS: u64 = 10_000;
 /// Longest wait of one Acquire.
@@ -110,12 +111,9 @@ pub(super) async fn acquire(
             }
             reply => return Err(unexpected(&reply)),
         }
-        let mut status = group.watch();
         let news = tokio::select! {
             news = place.news() => news,
-            _ = status.wait_for(|status| !status.leads) => {
-                return Err(Status::unavailable("this node is no longer the leader; repeat the call to keep waiting"));
-            }
+            status = deposed(group) => return Err(status),
             () = tokio::time::sleep_until(end) => LockEvent::Unknown,
         };
         match news {

@@ -1,6 +1,6 @@
 //! The gRPC services for the registry and checkpoints, which are stored in group 0.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{
@@ -18,6 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use super::{Answer, Api, feed::Feeds, page, read, submit, there, unexpected};
+use crate::rpc::deposed;
 
 /// Maximum number of keys per page.
 const MAX_KEYS: u32 = 1_000;
@@ -97,10 +98,9 @@ impl Registry for RegistryService {
 
 /// The start revision of a watch: `from`, or by default the current position.
 async fn first(group: &Group, from: u64) -> Result<u64, Status> {
-    match from {
-        0 => Ok(read(group, |state| state.revision()).await? + 1),
-        from => Ok(from),
-    }
+    // The read also fails on a leader that is cut off, so that a client which resumes moves on to another member.
+    let newest = read(group, |state| state.revision()).await?;
+    Ok(if from == 0 { newest + 1 } else { from })
 }
 
 /// Streams every change since `from` to a watch. Each `reply` carries the revision to resume from.
@@ -113,7 +113,7 @@ async fn stream_changes<C, R>(
     reply: fn(Vec<C>, u64) -> R,
     to: mpsc::Sender<Result<R, Status>>,
 ) {
-    let (mut newest, mut status) = (feeds.newest(), group.watch());
+    let (mut newest, mut deposed) = (feeds.newest(), pin!(deposed(&group)));
     let mut told = None;
     loop {
         newest.borrow_and_update();
@@ -143,8 +143,8 @@ async fn stream_changes<C, R>(
         }
         tokio::select! {
             changed = newest.changed() => if changed.is_err() { return },
-            () = async { let _ = status.wait_for(|status| !status.leads).await; } => {
-                let _ = to.send(Err(Status::unavailable("this node is no longer the leader; resume the watch on another member"))).await;
+            status = &mut deposed => {
+                let _ = to.send(Err(status)).await;
                 return;
             }
             () = to.closed() => return,
@@ -168,7 +168,8 @@ async fn read_feed(
     match read.await {
         Ok(Ok(Events::Events { events, next, newest })) => Ok((next <= newest, events, next)),
         Ok(Ok(Events::Compacted { oldest })) => Err(Status::out_of_range(format!(
-            "compacted: changes before revision {oldest} are no longer available"
+            "compacted: changes before revision {oldest} are no longer available, because they are too old or the cluster was \
+             restored from a snapshot; read the current state, and watch from after its revision"
         ))),
         Ok(Err(error)) => Err(Status::internal(error.to_string())),
         Err(_) => Err(Status::unavailable("the node is stopping")),

@@ -4,13 +4,19 @@ use std::{collections::BTreeMap, time::Instant};
 
 use dolomedes_netproto::wire::v1;
 
+use super::tolerance::lack_of_voters;
+
 /// How a summary begins while a group has lost its majority.
 pub const NO_QUORUM: &str = "no quorum";
+/// How a summary begins while every group works, but with fewer nodes or voters than it should have.
+pub const DEGRADED: &str = "degraded";
 /// The summary of a node whose disk hangs.
 pub const DISK_STALLED: &str = "disk stalled: writes to the data directory do not complete";
 /// The summary of a node that is not ready yet.
 pub const STARTING: &str = "starting";
 const FAILURES: u32 = 2;
+/// The rounds that an ordinary join may take to add its voters.
+const JOIN_ROUNDS: u32 = 4;
 /// Nodes that a summary names. It has to fit a gRPC header.
 const MAX_NAMED: usize = 10;
 
@@ -32,6 +38,10 @@ pub(super) struct Probe {
 
 pub(super) struct Assessor {
     own: u64,
+    /// The configured number of voters per group.
+    wanted_voters: usize,
+    /// Rounds in a row in which a group lacked voters.
+    rounds_lacking: u32,
     peers: BTreeMap<u64, Peer>,
     /// Failed reads in a row, by group.
     failed_reads: BTreeMap<u32, u32>,
@@ -45,8 +55,8 @@ struct Peer {
 }
 
 impl Assessor {
-    pub(super) fn new(own: u64) -> Self {
-        Self { own, peers: BTreeMap::new(), failed_reads: BTreeMap::new() }
+    pub(super) fn new(own: u64, wanted_voters: usize) -> Self {
+        Self { own, wanted_voters, rounds_lacking: 0, peers: BTreeMap::new(), failed_reads: BTreeMap::new() }
     }
 
     pub(super) fn assess(&mut self, round: &Round) -> v1::HealthReply {
@@ -64,9 +74,17 @@ impl Assessor {
             }
         };
         let nodes: Vec<_> = round.probes.iter().map(node).collect();
+
+        let lack = lack_of_voters(&groups, self.wanted_voters);
+        self.rounds_lacking = if lack.is_some() { self.rounds_lacking.saturating_add(1) } else { 0 };
+        let lack = lack.filter(|_| self.rounds_lacking > JOIN_ROUNDS);
         v1::HealthReply {
             ready: !round.disk_stalled && groups.iter().all(|group| group.available),
-            summary: if round.disk_stalled { DISK_STALLED.to_owned() } else { summary(&nodes, &groups) },
+            summary: if round.disk_stalled {
+                DISK_STALLED.to_owned()
+            } else {
+                summary(&nodes, &groups, lack)
+            },
             answered_by: self.own,
             disk_stalled: round.disk_stalled,
             nodes,
@@ -136,7 +154,7 @@ fn role(node: u64, groups: &[v1::GroupHealth]) -> &'static str {
     }
 }
 
-fn summary(nodes: &[v1::NodeHealth], groups: &[v1::GroupHealth]) -> String {
+fn summary(nodes: &[v1::NodeHealth], groups: &[v1::GroupHealth], lack: Option<String>) -> String {
     let unavailable: Vec<_> =
         groups.iter().filter(|group| !group.available).map(|group| group.group.to_string()).collect();
     let state = if groups.iter().any(|group| !group.quorum) {
@@ -144,9 +162,12 @@ fn summary(nodes: &[v1::NodeHealth], groups: &[v1::GroupHealth]) -> String {
     } else if !unavailable.is_empty() {
         format!("no leader in group {}", unavailable.join(", "))
     } else if nodes.iter().all(|node| node.up) {
-        return format!("healthy: {0} of {0} nodes up", nodes.len());
+        return match lack {
+            Some(lack) => format!("{DEGRADED}: {lack}"),
+            None => format!("healthy: {0} of {0} nodes up", nodes.len()),
+        };
     } else {
-        "degraded".to_owned()
+        DEGRADED.to_owned()
     };
     let down = || nodes.iter().filter(|node| !node.up);
     let mut named: Vec<_> =
@@ -190,7 +211,7 @@ mod tests {
             (&[2, 3], true, "degraded: node 2 (n2:1) and node 3 (n3:1) are down", 1),
             (&[1, 2, 3], false, "no quorum: node 1 (n1:1), node 2 (n2:1) and node 3 (n3:1) are down", 0),
         ] {
-            let mut assessor = Assessor::new(4);
+            let mut assessor = Assessor::new(4, 3);
             assessor.assess(&round(&[], true));
             assert_eq!(assessor.assess(&round(down, served)).summary, "healthy: 4 of 4 nodes up");
             let health = assessor.assess(&round(down, served));
@@ -201,15 +222,33 @@ mod tests {
     }
 
     #[test]
+    fn a_group_that_keeps_lacking_voters_is_degraded() {
+        let mut copying = round(&[], true);
+        for view in copying.probes.iter_mut().flat_map(|probe| probe.view.iter_mut().flatten()) {
+            view.members.iter_mut().for_each(|member| member.votes = member.node == 1);
+        }
+        let mut assessor = Assessor::new(4, 3);
+        for _ in 0..JOIN_ROUNDS {
+            assert!(assessor.assess(&copying).summary.starts_with("healthy"));
+        }
+        let health = assessor.assess(&copying);
+        assert!(
+            health.ready && health.summary.starts_with("degraded: group 0 has 1 of 3 voters"),
+            "{health:?}"
+        );
+        assert!(assessor.assess(&round(&[], true)).summary.starts_with("healthy"));
+    }
+
+    #[test]
     fn a_worker_that_starts_during_an_outage_is_never_ready() {
-        let mut assessor = Assessor::new(4);
+        let mut assessor = Assessor::new(4, 3);
         assert!(!assessor.assess(&round(&[1, 2, 3], false)).ready);
         assert!(assessor.assess(&round(&[1, 2, 3], false)).summary.starts_with(NO_QUORUM));
     }
 
     #[test]
     fn a_stalled_disk_is_not_ready() {
-        let health = Assessor::new(1).assess(&Round { disk_stalled: true, ..round(&[], true) });
+        let health = Assessor::new(1, 3).assess(&Round { disk_stalled: true, ..round(&[], true) });
         assert_eq!((health.ready, health.summary.as_str()), (false, DISK_STALLED));
     }
 }

@@ -7,6 +7,7 @@ mod assess;
 pub(crate) mod links;
 pub mod problems;
 mod stall;
+pub mod tolerance;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +35,7 @@ use tonic::{Code, Status, transport::Channel};
 
 use self::assess::{Assessor, Probe, Round};
 pub use self::{
-    assess::{DISK_STALLED, NO_QUORUM, STARTING},
+    assess::{DEGRADED, DISK_STALLED, NO_QUORUM, STARTING},
     stall::StallDetector,
 };
 
@@ -62,7 +63,7 @@ impl Monitor {
         let starting =
             v1::HealthReply { summary: STARTING.into(), answered_by: node.number(), ..Default::default() };
         let (publish, latest) = watch::channel(Arc::new(starting));
-        let mut assessor = Assessor::new(node.number());
+        let mut assessor = Assessor::new(node.number(), node.wanted_voters());
         let mut prober = Prober {
             node: node.clone(),
             views: BTreeMap::new(),

@@ -2,6 +2,8 @@
 
 mod forward;
 
+use std::time::Duration;
+
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
     command::{Command, Refusal, Reply},
@@ -13,6 +15,9 @@ use tonic::Status;
 pub(crate) use self::forward::{
     FORWARDED, Forwarder, LEADER_TIMEOUT, MAX_FORWARDED_BYTES, Traffic, pass_stream_on, there,
 };
+
+/// How long a stream outlasts the loss of its quorum, so that a busy moment does not end it.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of a gRPC method.
 pub(crate) type Answer<T> = Result<tonic::Response<T>, Status>;
@@ -48,6 +53,31 @@ pub(crate) async fn submit(
             judge(group.submit(again).await.map_err(failed)?)
         }
         (reply, _) => judge(reply),
+    }
+}
+
+/// Returns the error for a long-lived call once this node has lost the group's leadership, or has been without its quorum for
+/// [`QUORUM_TIMEOUT`]. A leader that is cut off does not learn of its successor, so its streams would just fall silent.
+pub(crate) async fn deposed(group: &Group) -> Status {
+    let mut status = group.watch();
+    loop {
+        if status.wait_for(|status| !status.heard).await.is_err() {
+            return Status::unavailable("this node is stopping; resume on another member");
+        }
+        let settled = async {
+            status.wait_for(|status| status.heard || !status.leads).await.is_ok_and(|status| status.leads)
+        };
+        match tokio::time::timeout(QUORUM_TIMEOUT, settled).await {
+            Ok(true) => {}
+            Ok(false) => {
+                return Status::unavailable("this node is no longer the leader; resume on any member");
+            }
+            Err(_) => {
+                return Status::unavailable(
+                    "this node has lost contact with its quorum; resume on another member",
+                );
+            }
+        }
     }
 }
 

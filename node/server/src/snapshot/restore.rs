@@ -156,7 +156,7 @@ fn build(
     let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
     let groups = restore.queue_groups();
     if part.number > 1 {
-        restore.finish_later_part(&part)?;
+        restore.finish_later_part(&part, Clock::start().now_ms())?;
         return Ok(Restored { founded: None, groups, recalled, paused, token: None, records: 0 });
     }
     let (cluster, node) = (random()?, restore.next_node()?);

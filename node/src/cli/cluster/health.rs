@@ -12,8 +12,9 @@ use dolomedes_netproto::wire::{
     v1::{self, monitor_client::MonitorClient},
 };
 use dolomedes_server::health::{
-    QUORUM_LOST, STARTING,
+    DEGRADED, QUORUM_LOST, STARTING,
     problems::{NO_SEED, describe, describe_snapshots},
+    tolerance::{failures_tolerated, voters},
 };
 use tonic::{Code, Status};
 
@@ -31,6 +32,9 @@ pub(super) struct HealthArgs {
     /// Also exit with 1 if any node is down
     #[arg(long)]
     strict: bool,
+    /// Also exit with 1 unless every group keeps its quorum if N more nodes fail
+    #[arg(long, value_name = "N")]
+    survives: Option<usize>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -51,8 +55,17 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
         health = current(&client).await?;
     }
     let placed = placed.unwrap_or_default();
+    let tolerated: Vec<_> =
+        health.groups.iter().map(|group| failures_tolerated(voters(group), &health.nodes)).collect();
+    let least = tolerated.iter().copied().min().flatten();
+    let survives = args.survives.is_none_or(|failures| least >= Some(failures));
+
     let text = if args.json {
         let mut object = serde_json::to_value(&health)?;
+        object["failures_tolerated"] = least.into();
+        for (group, tolerated) in object["groups"].as_array_mut().into_iter().flatten().zip(&tolerated) {
+            group["failures_tolerated"] = (*tolerated).into();
+        }
         object["problems"] = serde_json::to_value(report.problems)?;
         object["snapshots"] = serde_json::to_value(report.snapshots)?;
         object["placement"] = placed.as_ref().map(placement::as_json).into();
@@ -63,16 +76,32 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
             job => format!("warning: job {job}: {}", describe(problem)),
         };
         let more = report.problems.iter().map(warning).chain(report.snapshots.map(describe_snapshots));
+        let weakest = health.groups.iter().zip(&tolerated).find(|(_, tolerated)| **tolerated == least);
+        let tolerance = match (weakest, least) {
+            (Some((group, _)), Some(least)) if !survives || health.summary.starts_with(DEGRADED) => {
+                Some(format!("group {} {}", group.group, describe_tolerance(least)))
+            }
+            _ => None,
+        };
         [health.summary]
             .into_iter()
+            .chain(tolerance)
             .chain(placed.iter().flat_map(placement::notes))
             .chain(more)
             .collect::<Vec<_>>()
             .join("\n")
     };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-    let passed = health.ready && (!args.strict || health.nodes.iter().all(|node| node.up));
+    let passed = health.ready && survives && (!args.strict || health.nodes.iter().all(|node| node.up));
     Ok(if passed { Exit::Done } else { Exit::Failed })
+}
+
+pub(super) fn describe_tolerance(failures: usize) -> String {
+    match failures {
+        0 => "survives no failure".to_owned(),
+        1 => "survives 1 failure".to_owned(),
+        failures => format!("survives {failures} failures"),
+    }
 }
 
 /// The health after a call that needs a quorum has failed. An outage may have begun that the node's probes have not

@@ -10,10 +10,10 @@ use dolomedes_rpc::{
     call,
     ext::{DescribeNodesRequest, NodeView, node_views_client::NodeViewsClient},
 };
-use dolomedes_server::health::NO_QUORUM;
+use dolomedes_server::health::{NO_QUORUM, tolerance::failures_tolerated};
 use serde_json::{Value, json};
 
-use super::placement;
+use super::{health::describe_tolerance, placement};
 use crate::cli::optional;
 
 /// The replication state, with what probes add to it: consensus alone cannot tell an idle replica from a dead one.
@@ -85,6 +85,11 @@ impl Report {
         self.probed(group).map(|probed| probed.quorum)
     }
 
+    fn failures_tolerated(&self, group: &v1::Group) -> Option<usize> {
+        let voters = group.members.iter().filter(|member| member.votes).map(|member| member.node);
+        failures_tolerated(voters, &self.health.nodes)
+    }
+
     /// A partitioned node may still report its last leader.
     fn leader(&self, group: &v1::Group) -> Option<u64> {
         let stale = self.local && self.has_quorum(group) == Some(false);
@@ -136,6 +141,7 @@ impl Report {
             "group": group.group,
             "leader": self.leader(group),
             "quorum": self.has_quorum(group),
+            "failures_tolerated": self.failures_tolerated(group),
             "term": group.term,
             "last_index": group.last_index,
             "applied_index": group.applied_index,
@@ -194,7 +200,10 @@ impl Report {
         let changing =
             if group.changing && leader.is_some() { "; membership change in progress" } else { "" };
         let separator = if followers.is_empty() { "" } else { "; " };
-        format!("  group {:<3} {state}{separator}{}{changing}", group.group, followers.join(", "))
+        let tolerance =
+            self.failures_tolerated(group).map(|failures| format!("; {}", describe_tolerance(failures)));
+        let tolerance = tolerance.unwrap_or_default();
+        format!("  group {:<3} {state}{separator}{}{changing}{tolerance}", group.group, followers.join(", "))
     }
 }
 

@@ -1,7 +1,9 @@
 //! `dolomedes queue take`: prints messages and completes them, or runs a command for each.
 
 use std::{
+    convert::Infallible,
     ffi::{OsStr, OsString},
+    future::pending,
     io::Write as _,
     os::unix::{ffi::OsStrExt as _, process::ExitStatusExt as _},
     process::{ExitStatus, Stdio},
@@ -17,13 +19,14 @@ use dolomedes_netproto::wire::{
 use tokio::{
     io::AsyncWriteExt as _,
     process::Command,
+    sync::watch,
     time::{Instant, sleep_until, timeout, timeout_at},
 };
 
 use super::output;
 use crate::cli::{
     Exit, Usage,
-    child::{Running, STOP_TIMEOUT, Supervised, force_exit_on_signal},
+    child::{Ending, Lease, Leased, force_exit_on_signal},
     signals::Signals,
     time::{time, time_or_none},
     to::To,
@@ -83,7 +86,6 @@ struct CliConsumer {
     number: u64,
     consumer: v1::Consumer,
     signals: Signals,
-    running: Running,
     /// Whether a lease was lost before its result was accepted.
     late: bool,
 }
@@ -91,11 +93,11 @@ struct CliConsumer {
 /// Runs the command.
 pub(super) async fn run(args: TakeArgs) -> anyhow::Result<Exit> {
     ensure!(args.lease >= MIN_LEASE_MS, Usage(anyhow!("--lease must be at least {MIN_LEASE_MS}ms")));
-    let (client, signals, running) = (args.to.client()?, Signals::listen()?, Running::default());
-    tokio::spawn(force_exit_on_signal(Signals::listen()?, running.clone()));
+    let (client, signals) = (args.to.client()?, Signals::listen()?);
+    tokio::spawn(force_exit_on_signal(Signals::listen()?));
     let number = consumer_number()?;
     let consumer = client.attach(&args.queue, number).await?;
-    let mut taker = CliConsumer { args, client, number, consumer, signals, running, late: false };
+    let mut taker = CliConsumer { args, client, number, consumer, signals, late: false };
     let stopped = taker.take_all().await;
     if !matches!(stopped, Ok(None)) {
         // Attaching again releases any orphaned lease at once.
@@ -201,26 +203,33 @@ impl CliConsumer {
     async fn work(&mut self, grant: v1::Grant, since: Instant) -> anyhow::Result<Option<i32>> {
         let lease = grant.lease.unwrap_or_default();
         let [message] = &grant.messages[..] else { return Ok(None) };
-        let mut child = match self.start(&lease, message) {
+        let ttl = Duration::from_millis(self.args.lease);
+        let (renewed, until) = watch::channel(since + ttl);
+        let child = match self.start(&lease, message, Lease { until, ttl }) {
             Ok(child) => child,
             Err(error) => {
                 self.complete(lease, &grant.messages, untried("not started")).await?;
                 return Err(error);
             }
         };
-        let ttl = Duration::from_millis(self.args.lease);
-        // The part of the TTL reserved for stopping the command.
-        let grace = STOP_TIMEOUT.min(ttl / 4);
-        let ended = tokio::select! {
-            ended = child.wait() => ended?,
-            () = keep_alive(&self.client, &self.args.queue, self.consumer, &lease, (since, ttl), grace) => {
-                eprintln!("dolomedes: lost the lease on message {}; stopping the command (a longer --lease tolerates longer outages)", output::id(message.id));
-                child.stop(grace).await?;
+
+        let on_loss = || {
+            eprintln!(
+                "dolomedes: lost the lease on message {}; stopping the command (a longer --lease tolerates longer outages)",
+                output::id(message.id)
+            )
+        };
+        let ending = tokio::select! {
+            ending = child.finish(self.signals.next(), on_loss) => ending?,
+            never = keep_alive(&self.client, &self.args.queue, self.consumer, &lease, ttl, renewed) => match never {},
+        };
+        let ended = match ending {
+            Ending::Exited(ended) => ended,
+            Ending::Lost => {
                 self.late = true;
                 return Ok(None);
             }
-            signal = self.signals.next() => {
-                let ended = child.stop(grace).await?;
+            Ending::Interrupted(signal, ended) => {
                 // The command may still have finished its work.
                 let outcome = match ended.code() {
                     Some(0 | DEAD_LETTER_CODE) => outcome(ended),
@@ -230,6 +239,7 @@ impl CliConsumer {
                 return Ok(Some(signal));
             }
         };
+
         // A terminal also signals the command, which may exit before this process sees the signal.
         if let Some(2 | 15) = ended.signal()
             && let Ok(signal) = timeout(SIGNAL_TIMEOUT, self.signals.next()).await
@@ -241,7 +251,7 @@ impl CliConsumer {
         Ok(None)
     }
 
-    fn start(&self, lease: &v1::Lease, message: &v1::Message) -> anyhow::Result<Supervised> {
+    fn start(&self, lease: &v1::Lease, message: &v1::Message, held: Lease) -> anyhow::Result<Leased> {
         let (program, words) = self.args.command.split_first().context("expected a command after `--`")?;
         let mut command = Command::new(program);
         command
@@ -258,7 +268,7 @@ impl CliConsumer {
             true => command.env_remove("DOLOMEDES_KEY"),
             false => command.env("DOLOMEDES_KEY", OsStr::from_bytes(&lease.key)),
         };
-        let child = Supervised::start(&mut command, false, &self.running);
+        let child = Leased::start(&mut command, false, held);
         let mut child = child.with_context(|| format!("cannot run `{}`", program.to_string_lossy()))?;
         if let Some(mut input) = child.input() {
             let payload = message.payload.clone();
@@ -341,30 +351,35 @@ async fn claim(
     }
 }
 
-/// Renews a lease until it is lost or could expire within `grace`. The TTL is counted from when a renewal is sent, so it ends
-/// here before it does in the cluster.
+/// Renews a lease and publishes its end, until it is lost. The TTL is counted from when a renewal is sent, so it ends here before
+/// it does in the cluster.
 async fn keep_alive(
     client: &Client,
     queue: &str,
     consumer: v1::Consumer,
     lease: &v1::Lease,
-    (since, ttl): (Instant, Duration),
-    grace: Duration,
-) {
-    let mut until = since + ttl;
-    let mut next = since + ttl / RENEWALS_PER_TTL;
+    ttl: Duration,
+    renewed: watch::Sender<Instant>,
+) -> Infallible {
+    let mut until = *renewed.borrow();
+    let mut next = until - ttl + ttl / RENEWALS_PER_TTL;
     loop {
         sleep_until(next).await;
         let asked = Instant::now();
         let renewing = client.renew(queue, consumer, vec![lease.clone()], ttl.as_millis() as u64);
-        match timeout_at(until - grace, renewing).await {
-            Ok(Ok(stands)) if stands == [true] => until = asked + ttl,
+        match timeout_at(until, renewing).await {
+            Ok(Ok(stands)) if stands == [true] => {
+                until = asked + ttl;
+                renewed.send_replace(until);
+            }
             // Another member may still answer in time.
             Ok(Err(ClientError::NoAnswer { .. })) => {}
-            Ok(_) | Err(_) => return,
+            Ok(_) | Err(_) => break,
         }
         next = asked + ttl / RENEWALS_PER_TTL;
     }
+    drop(renewed);
+    pending().await
 }
 
 /// Releases a message without counting a failed attempt.

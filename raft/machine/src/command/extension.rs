@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::{
     Command, Refusal, filtered_put, item_keys, placement, reconcile, redrive, repeat, requeue, rounds,
-    shards, shortfalls,
+    shards, shortfalls, skip,
 };
 
 /// Declares each extension once: its message, its number in the log, and the cluster version that introduced it.
@@ -68,6 +68,7 @@ extensions! {
     #[doc(hidden)] RequeueTail(requeue::RequeueTail) = 11, since requeue::SINCE;
     #[doc(hidden)] RedriveFrom(redrive::RedriveFrom) = 12, since redrive::SINCE;
     #[doc(hidden)] Repeat(repeat::Repeat) = 13, since repeat::SINCE;
+    #[doc(hidden)] SkipNumbers(skip::SkipNumbers) = 14, since skip::SINCE;
     /// Writes the checkpoint with this name.
     Example(String) = 0, since 3, only in test;
 }

@@ -30,6 +30,8 @@ pub mod rounds;
 pub mod shards;
 #[doc(hidden)]
 pub mod shortfalls;
+#[doc(hidden)]
+pub mod skip;
 
 use bytes::Bytes;
 

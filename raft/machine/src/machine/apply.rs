@@ -23,6 +23,8 @@ pub(super) struct ApplyContext<'w, 'a> {
     pub(super) seen: &'w SeenFilter,
     /// The entry's log position.
     pub(super) index: u64,
+    /// What ids and fencing tokens count from: the log position plus the [skipped](Clock::skipped) numbers.
+    pub(super) number: u64,
     /// Log time.
     pub(super) now: LogTime,
     /// The next message's position in the entry.
@@ -37,10 +39,10 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         index: u64,
         stamp: u64,
     ) -> Result<Self> {
-        let mut context = Self { store, tables, seen, index, now: 0, ordinal: 0 };
+        let mut context = Self { store, tables, seen, index, number: 0, now: 0, ordinal: 0 };
         let clock = context.clock()?;
         clock.now = clock.now.max(stamp);
-        context.now = clock.now;
+        (context.now, context.number) = (clock.now, index.saturating_add(clock.skipped));
         Ok(context)
     }
 
@@ -132,6 +134,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
                 self.redrive(it.queue, it.key.as_ref(), it.reason.as_deref(), it.limit, Some(it.first()))
             }
             Extension::Repeat(ref repeat) => self.repeat(repeat),
+            Extension::SkipNumbers(skip) => self.skip_numbers(skip),
             Extension::FilteredPut(ref put) => self.put_filtered(put),
             Extension::SetPlacement(ref set) => self.set_placement(set),
             Extension::Shards(ref command) => self.run_for_shards(command),

@@ -7,7 +7,7 @@ use super::{
     apply::ApplyContext,
     limits,
     records::{Checkpoint, PastCheckpoint},
-    tables::Table,
+    tables::{Table, parts},
 };
 use crate::command::{Change, Guard, Refusal, Reply};
 
@@ -39,9 +39,9 @@ impl ApplyContext<'_, '_> {
         let version = match (value, found) {
             (Some(value), found) => {
                 let before = if version == 0 { clock.checkpoint_floor } else { version };
-                let version = before.saturating_add(1);
+                let version = before.max(clock.skipped).saturating_add(1);
                 let oldest = match found {
-                    Some(found) => self.keep_version(name, found, version, keep.max(1)),
+                    Some(found) => self.keep_version(name, found, version, keep.max(1))?,
                     None => version,
                 };
                 let next = Checkpoint { version, oldest, at: now, value: value.clone() };
@@ -54,7 +54,11 @@ impl ApplyContext<'_, '_> {
                     clock.checkpoint_floor = clock.checkpoint_floor.max(version);
                 }
                 self.store.rows.delete(Family::State, row);
-                self.drop_versions(name, found.oldest, version);
+                for version in self.past_versions(name, &found)? {
+                    self.store
+                        .rows
+                        .delete(Family::State, self.tables.named_at(Table::History, name, version));
+                }
                 self.emit(Change::Checkpoint { name: name.to_owned(), version, removed: true })?;
                 0
             }
@@ -65,23 +69,42 @@ impl ApplyContext<'_, '_> {
 
     /// Moves the current version into the history and trims that to `keep` versions, counting the new one. Returns the
     /// oldest retained version.
-    fn keep_version(&mut self, name: &str, last: Checkpoint, next: u64, keep: u32) -> u64 {
-        let oldest = last.oldest.max(next.saturating_add(1).saturating_sub(keep.into()));
-        if last.version >= oldest {
-            let past = PastCheckpoint { at: last.at, value: last.value };
-            let row = self.tables.named_at(Table::History, name, last.version);
-            self.store.rows.put(Family::State, row, past.encode());
-        }
-        self.drop_versions(name, last.oldest, oldest.min(last.version));
-        oldest
-    }
-
-    /// Removes versions from `from` to before `to` from the history; at most
-    /// [`CHECKPOINT_VERSIONS`](limits::CHECKPOINT_VERSIONS).
-    fn drop_versions(&mut self, name: &str, from: u64, to: u64) {
-        for version in from..to {
+    fn keep_version(&mut self, name: &str, last: Checkpoint, next: u64, keep: u32) -> Result<u64> {
+        let mut versions = self.past_versions(name, &last)?;
+        let excess = (versions.len() + 2).saturating_sub(keep as usize);
+        for version in versions.drain(..excess.min(versions.len())) {
             self.store.rows.delete(Family::State, self.tables.named_at(Table::History, name, version));
         }
+        if keep < 2 {
+            return Ok(next);
+        }
+
+        let past = PastCheckpoint { at: last.at, value: last.value };
+        self.store.rows.put(
+            Family::State,
+            self.tables.named_at(Table::History, name, last.version),
+            past.encode(),
+        );
+        Ok(versions.first().copied().unwrap_or(last.version))
+    }
+
+    /// The versions in a checkpoint's history, the oldest first; at most [`CHECKPOINT_VERSIONS`](limits::CHECKPOINT_VERSIONS).
+    fn past_versions(&self, name: &str, current: &Checkpoint) -> Result<Vec<u64>> {
+        if current.version.saturating_sub(current.oldest) <= limits::CHECKPOINT_VERSIONS.into() {
+            return Ok((current.oldest..current.version).collect());
+        }
+
+        // Numbers have been skipped in between.
+        let (from, to) = self.tables.all_named(Table::History, name);
+        let mut versions = Vec::new();
+        for (row, _) in
+            self.store.rows.first(Family::State, (&from, &to), limits::CHECKPOINT_VERSIONS as usize)?
+        {
+            let mut parts = parts(&row);
+            parts.bytes()?;
+            versions.push(parts.u64()?);
+        }
+        Ok(versions)
     }
 }
 

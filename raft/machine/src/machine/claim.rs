@@ -184,7 +184,7 @@ impl ApplyContext<'_, '_> {
 
     /// Leases one key of the schedule; `None` if it turns out to be at its budget.
     fn grant_key(&mut self, claim: &mut Claim, name: Bytes, per_key: u64) -> Result<Option<Grant>> {
-        let (id, index, now) = (claim.queue, self.index, self.now);
+        let (id, index, now) = (claim.queue, self.number, self.now);
         let mut context = self.existing_key(id, &name)?;
         context.check_budget()?;
         if context.key.exhausted {

@@ -9,8 +9,8 @@ use super::{
     tables::Table,
 };
 use crate::command::{
-    Bootstrapped, DesiredState, Enrolled, Fence, FirstNode, Incarnation, LogTime, MAX_VOTERS, NodeId,
-    Refusal, Reply, SLOTS, TokenHash, TokenKind,
+    Bootstrapped, DesiredState, Enrolled, FirstNode, Incarnation, LogTime, MAX_VOTERS, NodeId, Refusal,
+    Reply, SLOTS, TokenHash, TokenKind,
 };
 use crate::version;
 
@@ -107,7 +107,6 @@ impl ApplyContext<'_, '_> {
         id: u128,
         first: &FirstNode,
         access: Option<&TokenHash>,
-        fence: Fence,
     ) -> Result<Reply> {
         let Some(before) = self.cluster()? else { return refuse(Refusal::NoCluster) };
         let ending = [
@@ -123,7 +122,6 @@ impl ApplyContext<'_, '_> {
             self.store.rows.delete_range(Family::State, self.tables.all(table));
         }
         let group_counters = self.group_counters()?;
-        group_counters.last_fence = group_counters.last_fence.max(fence);
         group_counters.nodes = 0;
         group_counters.nodes_ever = 0;
         group_counters.tokens = Timeline::default();

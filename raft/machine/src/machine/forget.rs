@@ -34,7 +34,7 @@ impl<'a> ApplyContext<'_, 'a> {
         if !queue.config.forgets_keys() {
             return Ok(Reply::Done);
         }
-        let (tables, now, index) = (self.tables, self.now, self.index);
+        let (tables, now, index) = (self.tables, self.now, self.number);
         let is_idle = |key: &&Key| {
             (key.ready, key.delayed, key.leased) == (0, 0, 0)
                 && key.lease.is_none()

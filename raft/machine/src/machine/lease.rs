@@ -69,8 +69,9 @@ impl ApplyContext<'_, '_> {
             }
             self.update_state(id)?;
         }
+        let skipped = self.clock()?.skipped;
         let receipts = self.receipts(node)?;
-        receipts.epoch = receipts.epoch.saturating_add(1);
+        receipts.epoch = receipts.epoch.max(skipped).saturating_add(1);
         Ok(Reply::Attached(Attached {
             consumer: Consumer { node, epoch: receipts.epoch },
             judged_upto: receipts.judged_upto,

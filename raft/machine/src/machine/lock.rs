@@ -132,7 +132,7 @@ impl ApplyContext<'_, '_> {
 
     /// A new grant: its fencing token is the log index, or the next free number above.
     fn grant_lock(&mut self, name: &str, session: SessionId) -> Result<Holder> {
-        let (index, since) = (self.index, self.now);
+        let (index, since) = (self.number, self.now);
         let group_counters = self.group_counters()?;
         let fence = index.max(group_counters.last_fence.saturating_add(1));
         group_counters.last_fence = fence;

@@ -40,6 +40,7 @@ mod seen;
 mod session;
 mod shards;
 mod shortfalls;
+mod skip;
 mod sweep;
 mod tables;
 mod tick;
@@ -52,7 +53,7 @@ pub use overlay::{Overlay, Records};
 pub use seen::SeenFilter;
 use tables::Tables;
 
-use crate::command::{Entry, Fence, FirstNode, Operation, Reply, TokenHash};
+use crate::command::{Entry, FirstNode, Operation, Reply, TokenHash};
 
 /// The state machine of one group. It holds only state derived from the rows, so it can be recreated at any time.
 pub struct Machine {
@@ -94,7 +95,7 @@ impl Machine {
     }
 
     /// Rebootstraps restored rows of group 0, which have no log yet, as a new cluster with the node `first`. Removes nodes,
-    /// tokens, desired voters and the CA record. Lock fencing tokens continue above `fence`.
+    /// tokens, desired voters and the CA record.
     #[doc(hidden)]
     pub fn refound(
         &mut self,
@@ -102,8 +103,7 @@ impl Machine {
         index: u64,
         cluster: u128,
         (first, access): (&FirstNode, Option<&TokenHash>),
-        fence: Fence,
     ) -> Result<Reply> {
-        ApplyContext::begin(store, self.tables, &self.seen, index, 0)?.refound(cluster, first, access, fence)
+        ApplyContext::begin(store, self.tables, &self.seen, index, 0)?.refound(cluster, first, access)
     }
 }

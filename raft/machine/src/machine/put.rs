@@ -69,7 +69,7 @@ impl ApplyContext<'_, '_> {
                 statuses.push(status);
                 continue;
             }
-            let id_of = MessageId { index: self.index, ordinal };
+            let id_of = MessageId { index: self.number, ordinal };
             statuses.push(match message.fingerprint.filter(|_| has_rounds) {
                 Some(fingerprint) => self.put_recurring(id, id_of, fingerprint, message, lookup)?,
                 None => self.put_one(id, id_of, message, lookup)?,

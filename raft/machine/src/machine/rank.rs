@@ -53,7 +53,7 @@ impl ApplyContext<'_, '_> {
         priority: u8,
         payload: Bytes,
     ) -> Result<()> {
-        let (now, copy) = (self.now, MessageId { index: self.index, ordinal: self.ordinal });
+        let (now, copy) = (self.now, MessageId { index: self.number, ordinal: self.ordinal });
         self.ordinal = self.ordinal.saturating_add(1);
         let payload = Recurring { payload, links_only: true, ..Recurring::default() }.to_payload();
         let priority = priority.min(super::limits::TOP_PRIORITY);

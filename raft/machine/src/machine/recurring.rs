@@ -461,7 +461,7 @@ impl ApplyContext<'_, '_> {
         if !(may_lead && is_next && ended.message.priority == limits::TOP_PRIORITY) {
             recurring.priority = Some(std::mem::take(&mut ended.message.priority).into());
         }
-        ended.id = MessageId { index: self.index, ordinal: self.ordinal };
+        ended.id = MessageId { index: self.number, ordinal: self.ordinal };
         self.ordinal = self.ordinal.saturating_add(1);
         (row.index, row.ordinal) = (ended.id.index, ended.id.ordinal);
         self.requeue(id, ended, &recurring)

@@ -130,7 +130,7 @@ impl ApplyContext<'_, '_> {
         }
         let mut adopted = 0;
         for Adopted { key, priority, message } in messages {
-            let message_id = MessageId { index: self.index, ordinal: self.ordinal };
+            let message_id = MessageId { index: self.number, ordinal: self.ordinal };
             self.ordinal = self.ordinal.saturating_add(1);
             let Some(fingerprint) = message.fingerprint.map(u128::from) else { continue };
             if self.tracked(id, fingerprint)?.is_some() {

@@ -22,7 +22,7 @@ impl ApplyContext<'_, '_> {
             ))));
         }
         self.end_sessions(&mut { limits::CATCH_UP_STEPS })?;
-        let index = self.index;
+        let index = self.number;
         let expires_at = self.now.saturating_add(ttl_ms);
         let group_counters = self.group_counters()?;
         if group_counters.sessions.count >= limits::SESSIONS {

@@ -91,7 +91,8 @@ async fn open(
     welcome.await.map_err(ClusterError::Start)?;
     let last_group = groups::load_last(dir.path(), config.groups)?;
     part::take_over(&dir, identity.node_id, &config, &peers, (&engine, &sync), last_group).await?;
-    rebuild::carry_out(dir.path(), &sync, identity.node_id, last_group).await?;
+    rebuild::carry_out(dir.path(), &sync, identity.node_id, last_group, cluster_version, (options.clock)())
+        .await?;
     let transport = batch_heartbeats(Arc::new(peers.clone()));
     let (snapshots, shared_floor, initial) = (dir.snapshots(), floor.clone(), config.groups);
     let (clock, group_options) = (options.clock.clone(), options.group.clone());

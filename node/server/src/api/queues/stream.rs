@@ -18,7 +18,10 @@ use super::{
     leases::{MAX_WAIT, claim, complete, renew},
     put::put as put_batch,
 };
-use crate::api::{Answer, pass_stream_on};
+use crate::{
+    api::{Answer, pass_stream_on},
+    rpc::deposed,
+};
 
 /// Concurrent requests per put stream.
 const PUTS: usize = 4;
@@ -127,13 +130,10 @@ struct ConsumerStream {
 
 impl ConsumerStream {
     async fn run(self, requests: Streaming<v1::ConsumeRequest>) {
-        let mut status = self.group.watch();
         let ended = tokio::select! {
             ended = self.answer(requests) => ended,
             ended = self.grant() => ended,
-            _ = status.wait_for(|status| !status.leads) => {
-                Err(Status::unavailable("this node is no longer the queue's leader; reconnect to any member"))
-            }
+            status = deposed(&self.group) => Err(status),
             () = self.replies.closed() => return,
         };
         if let Err(status) = ended {

@@ -34,7 +34,8 @@ pub(super) use self::{
 /// The first version of every kind of record, and for most the only one.
 pub(super) const VERSION: u8 = 1;
 
-/// Adds the purge count to queues, the lease's last use to keys, and the worker to completed and dead messages.
+/// Adds the purge count to queues, the lease's last use to keys, and the worker to completed and dead messages. Adds the
+/// skipped numbers to the clock, only after `Extension::SkipNumbers`.
 pub(super) const VERSION_2: u8 = 2;
 
 /// Adds the result's sequence number to completed and dead messages, only after `Command::Delivered`. Adds rounds to queues
@@ -93,22 +94,28 @@ pub(super) struct Clock {
     pub(super) last_queue: u64,
     /// The highest version of any deleted checkpoint. New checkpoints start above it, so that no version is reused.
     pub(super) checkpoint_floor: u64,
+    /// The numbers up to this one are not given out. It is 0 unless the group has been restored or rebuilt.
+    pub(super) skipped: u64,
 }
 
 impl Record for Clock {
     fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::versioned(VERSION);
+        let mut to = Encoder::versioned(if self.skipped == 0 { VERSION } else { VERSION_2 });
         to.uint(self.now).uint(self.queues).uint(self.last_queue).uint(self.checkpoint_floor);
+        if self.skipped != 0 {
+            to.uint(self.skipped);
+        }
         to.finish()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self> {
-        let mut from = open("clock record", bytes)?;
+        let (version, mut from) = open_either("clock record", bytes)?;
         let clock = Self {
             now: from.uint()?,
             queues: from.uint()?,
             last_queue: from.uint()?,
             checkpoint_floor: from.uint()?,
+            skipped: if version >= VERSION_2 { from.uint()? } else { 0 },
         };
         from.finish()?;
         Ok(clock)
