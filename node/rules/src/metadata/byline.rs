@@ -141,7 +141,9 @@ impl Bylines {
             let name = node.descendants().take(MAX_NODES).find(|it| is_name_element(*it)).unwrap_or(node);
             let stated = attribute(name.value(), "content").filter(|text| text.len() <= 4 * MAX_BYTES);
             let text = stated.map(str::to_owned).or_else(|| short_text(name));
-            if let Some(mut value) = text.and_then(|text| names(without_by(&text))) {
+            if let Some(mut value) =
+                text.and_then(|text| names(without_by(&text)).or_else(|| account(name, text)))
+            {
                 // Further authors follow in links that are built like the first.
                 let class = |it: Ref<'_>| {
                     attribute(it.value(), "class").filter(|_| tag(it.value()) == "a").map(str::to_owned)
@@ -295,6 +297,13 @@ fn short_text(node: Ref<'_>) -> Option<String> {
     }
     let text = collapse_whitespace(text.trim_start_matches(|c: char| c == '|' || c.is_whitespace()));
     (text.len() <= MAX_BYTES).then_some(text)
+}
+
+/// The text of a microformat's link to an author, if it is one word in any case, such as `admin`.
+fn account(link: Ref<'_>, text: String) -> Option<String> {
+    let is_stated =
+        attribute(link.value(), "class").is_some_and(|class| class.split(' ').any(|it| it == "fn"));
+    (is_stated && !text.is_empty() && text.chars().all(char::is_alphanumeric)).then_some(text)
 }
 
 /// The names with which a text begins, joined by commas.

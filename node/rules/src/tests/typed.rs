@@ -202,6 +202,11 @@ fn a_shop_without_markup_gives_whole_rows() {
          <table><tr><th>EAN<td>n/a<tr><th>Brand<td>Acme<td>Other</table>",
         json!({"name": "Well pump", "price": null, "availability": "OutOfStock", "gtin": null, "brand": null, "description": null}),
     );
+    assert_has(
+        "product",
+        "<h1>Well pump</h1><p class=price>&nbsp;</p>Unavailable",
+        json!({"availability": "OutOfStock"}),
+    );
     let filter =
         format!("<h1>Pumps</h1><label class=stock><input type=checkbox>In stock</label>{}", cards(false));
     assert_eq!(item_at("product", URL, &filter), Value::Null);
@@ -219,6 +224,15 @@ fn a_page_below_a_product_is_one_only_if_it_sells() {
             "{rest}"
         );
     }
+
+    let id = |path: &str, code: &str| {
+        let page = format!("{top}<button>Add to cart</button><p>EAN: {code}");
+        item_at("product", &format!("{URL}_2/{path}"), &page)["id"].clone()
+    };
+    assert_eq!(id("reviews/add/", ""), Value::Null);
+    assert_eq!(id("print", "40063813"), id("", "40063813"));
+    assert_ne!(id("red", "40063813"), id("blue", "40063820"));
+    assert_ne!(id("red", ""), id("blue", ""));
 }
 
 #[test]

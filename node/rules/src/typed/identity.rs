@@ -32,7 +32,7 @@ pub(super) fn of(
     }
 
     // The same product is often linked from several categories, and with parameters that change nothing.
-    let id = match (sku, last_segment(page)) {
+    let id = match (sku, own_segment(page, name)) {
         (Some(sku), last) if is_specific(&last) || names_item(&last, name, Some(sku)) => {
             format!("{}/{last} {sku}", site(page))
         }
@@ -70,6 +70,21 @@ fn names_item(segment: &str, name: &str, sku: Option<&str>) -> bool {
     let stem = segment.strip_suffix(".html").unwrap_or(segment);
     let has_sku = sku.map(letters).is_some_and(|sku| sku.len() >= 3 && letters(stem).contains(&sku));
     has_sku || Words::of(stem).likeness(&Words::of(name)) >= NAMED_ALIKE
+}
+
+/// The last segment, or the one with the whole name if only words follow it. `/pump-7/print` is a view of `/pump-7`.
+fn own_segment(page: &Url, name: &str) -> String {
+    let name = Words::of(name);
+    for segment in page.path().trim_end_matches('/').rsplit('/') {
+        let segment = percent_decode_str(segment).decode_utf8_lossy();
+        if name.are_in(&Words::of(&segment)) {
+            return segment.into_owned();
+        }
+        if is_specific(&segment) {
+            break;
+        }
+    }
+    last_segment(page)
 }
 
 fn last_segment(url: &Url) -> String {

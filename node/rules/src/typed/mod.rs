@@ -186,7 +186,7 @@ impl Extract {
 
         let (kind, subject, mut item) = found?;
         let name = kind.columns.first().and_then(|column| item.text(column.name)).unwrap_or_default();
-        let (url, id) = identity::of(document, subject, name, item.text("sku"));
+        let (url, id) = identity::of(document, subject, name, item.text("sku").or(item.text("gtin")));
         item.set("url", Some(url));
         let Item { mut values, sources } = item;
         values.extend([

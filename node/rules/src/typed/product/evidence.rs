@@ -7,7 +7,7 @@ use crate::content::{Ref, tag};
 use crate::declared::{Source, Subject};
 use crate::document::Document;
 use crate::html::attribute;
-use crate::shown::{Span, link_target};
+use crate::shown::{Span, Words, link_target};
 
 /// Prices of other products from which a page without one of its own is a list.
 const MIN_CARDS: usize = 3;
@@ -73,10 +73,19 @@ impl Evidence<'_, '_> {
         is_marked && is_sure && !has_other_heading || (is_marked || is_sure) && self.can_be_ordered()
     }
 
-    /// A product's reviews and forms repeat its name and price. They lie below its page, link to it by name, and sell nothing.
+    /// A product's reviews and forms repeat its name and price. They lie below its page, link to it by name, and sell nothing, unless
+    /// their URL says what they are.
     fn is_view_of_product(&self) -> bool {
         let (shown, address) = (self.document.shown(), self.document.address());
         let Some(heading) = self.document.heading() else { return false };
+        let mut segments = address.fetched.path_segments().into_iter().flatten();
+        let name = Words::of(&heading.text);
+        if segments.any(|segment| name.are_in(&Words::of(segment)))
+            && segments.any(|it| matches!(it, "review" | "reviews"))
+        {
+            return true;
+        }
+
         let is_to_product = |link: &Span<'_>| {
             shown.text[link.range.clone()] == shown.text[heading.range.clone()]
                 && link_target(link.node).is_some_and(|href| address.is_above(href))

@@ -12,7 +12,7 @@ use crate::typed::{MAX_IMAGES, distinct, offer};
 /// A statement such as `In stock`.
 pub(super) struct Stock {
     pub state: &'static str,
-    /// Whether it is marked as one and follows the heading at once, as only a product's does.
+    /// Whether it follows the heading at once, and is marked as one or stands at an empty price. Only a product's does.
     pub is_telling: bool,
 }
 
@@ -40,7 +40,11 @@ pub(super) fn stock(document: &Document<'_>, places: &mut Places) -> Option<Stoc
         if !place.is_own() || !is_marked && letters(statement) == "available" {
             continue;
         }
-        let is_telling = is_marked && start <= heading.range.end + MAX_LINE;
+        let has_price_slot = || {
+            let next = heading.node.next_siblings().take(2).find(|it| it.value().is_element());
+            next.is_some_and(|it| attribute(it.value(), "class").is_some_and(|class| class.contains("price")))
+        };
+        let is_telling = start <= heading.range.end + MAX_LINE && (is_marked || has_price_slot());
         if found.get_or_insert(Stock { state, is_telling }).state != state {
             return None;
         }
