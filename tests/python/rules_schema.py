@@ -142,7 +142,7 @@ class Checker:
         definitions = self.schema["definitions"]
         properties = (definitions[definition] if definition else self.schema)["properties"]
         if definition == "namedRule":
-            properties = definitions["callingRule"]["properties"] | properties
+            properties = definitions["typedRule"]["properties"] | definitions["callingRule"]["properties"] | properties
         yield from self.rejected(f"{place}, an unknown key", template.replace("ENTRY", "zzzz: a"))
         error = self._product_error(template.replace("ENTRY", "zzzz: a"))
         if not (listed := re.search(r"unknown key `zzzz`; use one of: ([\w, -]+)", error or "")):
