@@ -101,6 +101,34 @@ pub(super) struct Page {
     is_built: bool,
 }
 
+impl Page {
+    /// A page that has no inventory yet.
+    pub(super) fn unvisited(id: Fingerprint, shard: u8, root: Option<Root>, stored_reach: Reach) -> Self {
+        Self {
+            id,
+            shard,
+            root,
+            stored_reach,
+            state: State::Unknown,
+            attempt: Attempt::default(),
+            ended_at: 0,
+            losses: None,
+            repeats: 0,
+            lacks_ids: false,
+            is_listing: false,
+            has_items: false,
+            is_post: false,
+            is_disallowed: false,
+            is_excluded: false,
+            is_dead: false,
+            is_fresh: false,
+            streak: 0,
+            is_blank: false,
+            is_built: false,
+        }
+    }
+}
+
 /// A key on a page.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Sighting {
@@ -226,28 +254,7 @@ impl Census {
     ) {
         let id = short(entry.page);
         let is_reached = root.is_some_and(|root| root != Root::Known);
-        let mut page = Page {
-            id: entry.page,
-            shard,
-            root,
-            stored_reach: entry.reach(),
-            state: State::Unknown,
-            attempt: Attempt::default(),
-            ended_at: 0,
-            losses: None,
-            repeats: 0,
-            lacks_ids: false,
-            is_listing: false,
-            has_items: false,
-            is_post: false,
-            is_disallowed: false,
-            is_excluded: false,
-            is_dead: false,
-            is_fresh: false,
-            streak: 0,
-            is_blank: false,
-            is_built: false,
-        };
+        let mut page = Page::unvisited(entry.page, shard, root, entry.reach());
         let Some(stock) = Stock::take(&mut entry) else {
             self.lacks_inventory |= !entry.is_dependent;
             // While the crawl goes on, some request is always waiting for its first visit.

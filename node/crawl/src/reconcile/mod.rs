@@ -10,6 +10,8 @@ mod listings;
 mod pass;
 mod reach;
 pub(crate) mod tables;
+#[cfg(test)]
+mod tests;
 mod walk;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
