@@ -3,7 +3,6 @@
 use crate::{
     model::task::LeasedTask,
     politeness::{HostThrottle, PolitenessRules},
-    robots::{RobotsAnswer, RobotsPolicy, RobotsVerdict},
     schedule::{
         scheduler::{HostScheduler, LeaseUpdate, SchedulerLimits},
         weight::WeightChange,
@@ -43,18 +42,5 @@ impl HostScheduler {
     #[deprecated(note = "renamed to `take_change`")]
     pub fn take_news(&mut self) -> Option<WeightChange> {
         self.take_change()
-    }
-}
-
-impl RobotsVerdict {
-    /// The former name of [`Self::from_answer`].
-    #[deprecated(note = "renamed to `from_answer`")]
-    pub fn judge(
-        answer: RobotsAnswer<'_>,
-        policy: &RobotsPolicy,
-        previous: Option<&Self>,
-        now_ms: u64,
-    ) -> Self {
-        Self::from_answer(answer, policy, previous, now_ms)
     }
 }

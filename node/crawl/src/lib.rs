@@ -17,7 +17,7 @@ mod model;
 pub mod observe;
 pub mod politeness;
 mod reconcile;
-pub mod robots;
+pub use dolomedes_robots as robots;
 mod schedule;
 pub mod seeds;
 pub mod stages;

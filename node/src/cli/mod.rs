@@ -9,7 +9,6 @@ mod changes;
 mod child;
 mod cluster;
 mod crawl;
-mod documents;
 mod extract;
 mod fetch;
 mod generate;
@@ -167,7 +166,7 @@ pub fn main() -> ExitCode {
     if let [_, command, request] = &std::env::args_os().collect::<Vec<_>>()[..]
         && command == dolomedes_items::documents::COMMAND
     {
-        return documents::run(&request.to_string_lossy());
+        return dolomedes_convert::run(&request.to_string_lossy());
     }
     if let [_, command, parent, program] = &std::env::args_os().collect::<Vec<_>>()[..]
         && command == dolomedes_items::handlers::COMMAND

@@ -8,9 +8,9 @@ extern crate self as dolomedes_items;
 mod archive;
 #[path = "../../../node/items/src/documents.rs"]
 mod documents;
-#[path = "../../../node/src/cli/documents/office/mod.rs"]
+#[path = "../../../node/convert/src/office/mod.rs"]
 mod office;
-#[path = "../../../node/src/cli/documents/pdf/mod.rs"]
+#[path = "../../../node/convert/src/pdf/mod.rs"]
 mod pdf;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

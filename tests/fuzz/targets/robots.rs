@@ -1,9 +1,10 @@
 #![no_main]
 
-#[path = "../../../node/crawl/src/robots"]
+#[path = "../../../node/robots/src"]
 mod robots {
     mod group;
     pub mod rules;
+    mod usage;
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -15,12 +15,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Catalog, Progress, SinkConfig,
-    batch::Stream,
-    check,
-    destination::Columns,
-    offset::{Offset, State},
-    pipeline::Pipeline,
-    progress::SinkProgress,
+    pipeline::{
+        Pipeline,
+        batch::Stream,
+        destination::Columns,
+        offset::{Offset, State},
+        progress::SinkProgress,
+    },
+    settings::check,
 };
 use crate::{
     record::{Envelope, Extras, LinkCounts, PageRecord, Timings, blake3_digest},

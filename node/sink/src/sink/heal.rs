@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     CurrentItems,
-    batch::Stream,
     current::Position,
-    spec::Spec,
+    pipeline::batch::Stream,
+    settings::spec::Spec,
     table::{Schema, Source, Table},
 };
 

@@ -1,5 +1,5 @@
 //! The kinds of `--sink`. To add one, write a file that implements [`Target`] and
-//! [`Destination`](super::destination::Destination), and list it in [`KINDS`].
+//! [`Destination`](super::pipeline::destination::Destination), and list it in [`KINDS`].
 
 mod clickhouse;
 pub(super) mod csv;
@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use dolomedes_options::JobOptions;
 
-use super::{destination::Target, spec::Parameters};
+use super::{pipeline::destination::Target, settings::spec::Parameters};
 
 const KINDS: [Kind; 6] = [parquet::KIND, csv::KIND, stdout::KIND, clickhouse::KIND, postgres::KIND, s3::KIND];
 

@@ -1,4 +1,4 @@
-//! Record output. A [`Sink`] writes records in order to files in the output directory, OUT. [`Delivery`] passes it each
+//! Record output. A [`Sink`] writes records in order to `files` in the output directory, OUT. [`Delivery`] passes it each
 //! accepted record of the spool exactly once, even across crashes: the sink's committed offset includes the lengths of
 //! its files, and they are truncated to those lengths at startup.
 //!
@@ -7,69 +7,48 @@
 //!
 //! The state machine decides which records are accepted, and [`crate::record`] defines their content.
 
-mod added;
-mod adopt;
-mod batch;
 pub mod bench;
-mod catalog;
-mod change;
-mod check;
 mod checksums;
-mod columns;
-mod committed;
 mod current;
-mod delivery;
-mod destination;
-mod downloads;
-mod head;
+mod files;
 pub mod heal;
-mod jsonl;
 mod kinds;
-mod ledger;
-mod lines;
-mod offset;
-mod offset_file;
-mod output;
 mod outputs;
-mod owner;
+mod ownership;
 mod pipeline;
-mod progress;
-mod remote;
 pub mod retention;
-mod skip_log;
-mod spec;
+mod settings;
 mod table;
-mod table_file;
 #[cfg(test)]
 mod tests;
 mod warc;
 
 use std::path::PathBuf;
 
-pub use added::save_added_rows;
-pub use catalog::Catalog;
-pub use change::replace_sinks;
-pub use check::{check_crawl, check_job};
 pub use checksums::{Checksums, committed_files};
-pub use columns::ColumnTypes;
-pub use committed::CommittedOffsets;
 pub use current::CurrentItems;
-pub use delivery::{Delivery, DeliveryHandle, DeliveryOptions};
-pub use downloads::Downloads;
-pub use head::{request_head, response_head};
-pub use jsonl::JsonLines;
+pub use files::added::save_added_rows;
+pub use files::append::files_below;
+pub use files::committed::CommittedOffsets;
+pub use files::delivery::{Delivery, DeliveryHandle, DeliveryOptions};
+pub use files::downloads::Downloads;
+pub use files::lines::{GoneLines, Lines, LinesFile};
+pub use files::pages::JsonLines;
+pub use files::skip_log::SkipLog;
 pub use kinds::{csv::CsvEncoder, postgres::variables::apply_variables};
-pub use ledger::{Ledger, LedgerEntry, Stamp};
-pub use lines::{GoneLines, Lines, LinesFile};
-pub use offset::finished_files;
-pub use output::files_below;
 pub use outputs::{Origin, Outputs};
-pub use owner::OutDir;
-pub use progress::{Progress, SinkStatus};
-pub use remote::{RemoteSink, SinkPattern};
-pub use skip_log::SkipLog;
-pub use spec::{SinkConfig, SinkSettings};
-pub use table_file::{TableFormat, table_file};
+pub use ownership::ledger::{Ledger, LedgerEntry, Stamp};
+pub use ownership::owner::OutDir;
+pub use pipeline::offset::finished_files;
+pub use pipeline::progress::{Progress, SinkStatus};
+pub use settings::change::replace_sinks;
+pub use settings::check::{check_crawl, check_job};
+pub use settings::remote::{RemoteSink, SinkPattern};
+pub use settings::spec::{SinkConfig, SinkSettings};
+pub use table::catalog::Catalog;
+pub use table::columns::ColumnTypes;
+pub use table::file::{TableFormat, table_file};
+pub use warc::head::{request_head, response_head};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::{

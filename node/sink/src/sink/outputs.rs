@@ -13,14 +13,16 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Catalog, Checksums, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink,
     SinkSettings,
-    batch::Stream,
-    check,
+    files::append,
     heal::Healer,
-    offset::{Offset, State},
-    output, owner,
-    pipeline::Pipeline,
-    progress::{Boundary, SinkProgress},
-    spec::Spec,
+    ownership::owner,
+    pipeline::{
+        Pipeline,
+        batch::Stream,
+        offset::{Offset, State},
+        progress::{Boundary, SinkProgress},
+    },
+    settings::{check, spec::Spec},
 };
 use crate::totals::Totals;
 
@@ -259,7 +261,7 @@ fn load_offsets(specs: &[Spec], file_offsets: &CommittedOffsets, start: u64) -> 
             state.name,
             path.display()
         );
-        output::remove(&path)?;
+        append::remove(&path)?;
     }
     Ok(offsets)
 }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 /// Module paths with their public names. The first match counts.
-const NAMES: [(&str, &str); 16] = [
+const NAMES: [(&str, &str); 22] = [
     ("dolomedes_crawl::observe::hooks", "dolomedes::telemetry::crawl"),
     ("dolomedes_crawl::observe", "dolomedes::telemetry::metrics"),
     ("dolomedes_crawl::stages::s2_send", "dolomedes::crawl::fetch"),
@@ -16,6 +16,12 @@ const NAMES: [(&str, &str); 16] = [
     ("dolomedes_server::results", "dolomedes::jobs"),
     ("dolomedes_server::supervisor", "dolomedes::jobs"),
     ("dolomedes_server::timetable", "dolomedes::jobs::timetable"),
+    ("dolomedes_sink::sink::files::append", "dolomedes::sink::output"),
+    ("dolomedes_sink::sink::files::delivery", "dolomedes::sink::delivery"),
+    ("dolomedes_sink::sink::ownership::ledger", "dolomedes::sink::ledger"),
+    ("dolomedes_sink::sink::ownership::owner", "dolomedes::sink::owner"),
+    ("dolomedes_sink::sink::pipeline::offset", "dolomedes::sink::offset"),
+    ("dolomedes_sink::sink::settings::check", "dolomedes::sink::check"),
     ("dolomedes_web", "dolomedes::web"),
     ("dolomedes_telemetry", "dolomedes::telemetry"),
     ("dolomedes_crawl", "dolomedes"),
@@ -67,6 +73,7 @@ mod tests {
             ("dolomedes_crawl::status::watch", "dolomedes::crawl::status::watch"),
             ("dolomedes_server::api::jobs", "dolomedes::api::jobs"),
             ("dolomedes_sink::sink::pipeline", "dolomedes::sink::pipeline"),
+            ("dolomedes_sink::sink::settings::check", "dolomedes::sink::check"),
             ("dolomedes_telemetry::logs", "dolomedes::telemetry::logs"),
             ("dolomedes::cli::node", "dolomedes::cli::node"),
             ("dolomedes_raft::group", "dolomedes_raft::group"),

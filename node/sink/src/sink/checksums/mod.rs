@@ -19,7 +19,7 @@ use self::{
     cuts::Cuts,
     files::{Lengths, below_out, finished_archives, length},
 };
-use super::{CommittedOffsets, Result, Sink, SinkError, offset::Offset};
+use super::{CommittedOffsets, Result, Sink, SinkError, pipeline::offset::Offset};
 use crate::{
     part::{
         Base, Block, Disk, Entry, LOG, OUT,

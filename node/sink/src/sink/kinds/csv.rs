@@ -7,10 +7,12 @@ use async_trait::async_trait;
 use super::Kind;
 use crate::sink::{
     Result,
-    batch::{Batch, Rejection, Stream},
-    destination::{Columns, Destination, Input, Location, Target},
-    offset::{Offset, TableFile},
-    output::{refuse_foreign, sync_dir},
+    files::append::{refuse_foreign, sync_dir},
+    pipeline::{
+        batch::{Batch, Rejection, Stream},
+        destination::{Columns, Destination, Input, Location, Target},
+        offset::{Offset, TableFile},
+    },
     table::{Cell, Table},
 };
 

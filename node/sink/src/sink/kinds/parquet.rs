@@ -17,10 +17,12 @@ use parquet::{
 
 use crate::sink::{
     Catalog, ColumnTypes,
-    batch::{Batch, Rejection, Stream},
-    destination::{Columns, Destination, Input, Location, Target},
-    offset::Offset,
-    output::publish,
+    files::append::publish,
+    pipeline::{
+        batch::{Batch, Rejection, Stream},
+        destination::{Columns, Destination, Input, Location, Target},
+        offset::Offset,
+    },
     table::{Cell, Column, Kind, Schema, Shape, Table},
 };
 

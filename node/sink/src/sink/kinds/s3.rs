@@ -17,11 +17,12 @@ use object_store::{Error, ObjectStore, ObjectStoreExt as _, path::Path};
 use super::{Kind, parquet};
 use crate::sink::{
     Catalog,
-    batch::{Batch, Rejection, Stream},
-    destination::{Columns, Destination, Input, Location, Target, Unreachable, Waking},
-    offset::Offset,
-    remote::Address,
-    spec::Parameters,
+    pipeline::{
+        batch::{Batch, Rejection, Stream},
+        destination::{Columns, Destination, Input, Location, Target, Unreachable, Waking},
+        offset::Offset,
+    },
+    settings::{remote::Address, spec::Parameters},
     table::Schema,
     warc,
 };

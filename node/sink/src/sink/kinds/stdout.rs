@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use async_trait::async_trait;
 
 use super::Kind;
-use crate::sink::{
+use crate::sink::pipeline::{
     batch::{Batch, Rejection, Stream},
     destination::{Destination, Input, Location, Target},
     offset::Offset,

@@ -18,7 +18,7 @@ use crate::{
     archive::{RENDERING, REQUEST, head},
     sink::{
         CommittedOffsets, OutDir, Result, SinkError,
-        output::{remove, replace, sync_dir},
+        files::append::{remove, replace, sync_dir},
         warc,
     },
 };

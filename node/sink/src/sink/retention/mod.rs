@@ -18,7 +18,9 @@ use self::{
     history::{Access, History},
     rewrite::Log,
 };
-use super::{CommittedOffsets, LinesFile, OutDir, SinkSettings, check, jsonl, owner};
+use super::{
+    CommittedOffsets, LinesFile, OutDir, SinkSettings, files::pages, ownership::owner, settings::check,
+};
 
 /// What retention has removed.
 #[derive(Debug, Default)]
@@ -42,7 +44,7 @@ pub fn prune(
     let offsets = CommittedOffsets::open(offsets)?;
     let out = OutDir::lock(settings.out)?;
     let open = |name| Log::open(&out, &offsets, name);
-    let Some(records) = open(jsonl::NAME)? else { return Ok(Pruned::default()) };
+    let Some(records) = open(pages::NAME)? else { return Ok(Pruned::default()) };
     let mut rounds = Rounds::default();
     records.each_line(progress, |line| rounds.add(line))?;
     let Some(cutoff_ms) = rounds.cutoff(policy) else { return Ok(Pruned::default()) };

@@ -12,9 +12,11 @@ use anyhow::{Context as _, ensure};
 
 use crate::sink::{
     CommittedOffsets, LinesFile, OutDir, Result, Stamp,
-    committed::{Committed, CommittedFile},
-    jsonl,
-    output::{Output, remove, sync_dir},
+    files::{
+        append::{Output, remove, sync_dir},
+        committed::{Committed, CommittedFile},
+        pages,
+    },
 };
 
 /// The file of a default sink, exactly as it was committed.
@@ -140,7 +142,7 @@ fn settle(offsets: &CommittedOffsets, out: &Path, sink: &str) -> Result<()> {
 
 /// Completes or undoes the replacements that a crash has interrupted.
 pub(in crate::sink) fn recover(offsets: &CommittedOffsets, out: &Path) -> Result<()> {
-    for sink in [LinesFile::Items.name(), LinesFile::Gone.name(), jsonl::NAME] {
+    for sink in [LinesFile::Items.name(), LinesFile::Gone.name(), pages::NAME] {
         let staged = staged_path(out, sink);
         if staged.exists() || offsets.load_pending(sink)?.is_some() {
             let out = OutDir::lock(out)?;

@@ -1,5 +1,8 @@
 //! JSON lines as typed rows, for the sinks that have columns. A core.
 
+pub(super) mod catalog;
+pub(super) mod columns;
+pub(super) mod file;
 mod json;
 mod schema;
 

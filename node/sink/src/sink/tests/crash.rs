@@ -4,7 +4,8 @@ use std::fs::OpenOptions;
 
 use proptest::prelude::*;
 
-use super::{super::committed::Committed, *};
+use super::*;
+use crate::sink::files::committed::Committed;
 
 #[derive(Clone, Debug)]
 enum Step {

@@ -1,7 +1,7 @@
 //! One owner and one writer per output directory.
 
 use super::*;
-use crate::sink::owner::{ID_FILE, OWNER_FILE};
+use crate::sink::ownership::owner::{ID_FILE, OWNER_FILE};
 
 /// Runs the crawl of `dirs` into `out` and commits these records.
 fn crawl(dirs: &TestDirs, out: &Path, numbers: &[u64]) -> Result<()> {

@@ -10,8 +10,9 @@ use std::{
 
 use dolomedes_options::clock::rfc3339_ms;
 
-use super::super::{Result, SinkError, output::replace};
+use super::super::{Result, SinkError};
 use super::post_key::with_body;
+use crate::sink::files::append::replace;
 
 /// Sorted files merged at once.
 const FAN_IN: usize = 64;
@@ -279,7 +280,7 @@ fn merge_runs(runs: &[PathBuf], target: &Path) -> Result<()> {
         out.flush()
     })?;
     for run in runs {
-        crate::sink::output::remove(run)?;
+        crate::sink::files::append::remove(run)?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 mod cdxj;
 mod encoder;
 mod gzip;
+pub(super) mod head;
 mod post_key;
 mod record;
 mod seen;
@@ -18,8 +19,10 @@ use record::Fetch;
 
 use super::{
     Ledger, LedgerEntry, Result, Sink, SinkError,
-    committed::{Committed, CommittedFile, CommittedOffsets},
-    output::{Output, create_dir, open_out, refuse_foreign, sync_dir},
+    files::{
+        append::{Output, create_dir, open_out, refuse_foreign, sync_dir},
+        committed::{Committed, CommittedFile, CommittedOffsets},
+    },
 };
 use crate::record::{Attachment, Capture, Envelope, Rendering};
 

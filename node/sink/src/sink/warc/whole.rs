@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{Encoder, Fetch, WarcOptions};
-use crate::sink::batch::Record;
+use crate::sink::pipeline::batch::Record;
 
 /// Writes the file `name` and returns its sorted index. Both are empty if no record has an exchange.
 pub(in crate::sink) fn encode(name: &str, records: &[Record], file: &mut impl Write) -> io::Result<Vec<u8>> {

@@ -16,8 +16,8 @@ use super::{
     server::Server,
 };
 use crate::sink::{
-    destination::{Unreachable, WAKE_TIMEOUT, Waking},
     kinds::password::Password,
+    pipeline::destination::{Unreachable, WAKE_TIMEOUT, Waking},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

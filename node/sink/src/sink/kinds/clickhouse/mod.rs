@@ -30,10 +30,12 @@ use self::{
 };
 use super::Kind;
 use crate::sink::{
-    batch::{Batch, Rejection, Stream},
-    destination::{Columns, Destination, Input, Location, Target, Waking},
-    offset::Offset,
-    remote::Address,
+    pipeline::{
+        batch::{Batch, Rejection, Stream},
+        destination::{Columns, Destination, Input, Location, Target, Waking},
+        offset::Offset,
+    },
+    settings::remote::Address,
     table::{Schema, Table},
 };
 

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::sink::spec::Parameters;
+use crate::sink::settings::spec::Parameters;
 
 #[derive(Clone)]
 pub(super) struct Server {

@@ -15,7 +15,7 @@ use super::{
     server::{PASSWORD, Security, Server},
     tls,
 };
-use crate::sink::destination::Unreachable;
+use crate::sink::pipeline::destination::Unreachable;
 
 /// The protocol's `SSLRequest`: its length, and the code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];

@@ -23,11 +23,13 @@ use self::{
 };
 use super::Kind;
 use crate::sink::{
-    batch::{Batch, Rejection, Stream},
-    destination::{Columns, Destination, Input, Location, Target, Waking},
     heal::{Repairs, Truth},
-    offset::Offset,
-    remote::Address,
+    pipeline::{
+        batch::{Batch, Rejection, Stream},
+        destination::{Columns, Destination, Input, Location, Target, Waking},
+        offset::Offset,
+    },
+    settings::remote::Address,
     table::Schema,
 };
 
@@ -68,7 +70,7 @@ impl Target for Server {
             path: vec![self.database.clone()],
             credentials: self
                 .uses_files()
-                .then_some(crate::sink::remote::FILES)
+                .then_some(crate::sink::settings::remote::FILES)
                 .or(PASSWORD.variable(self.password.as_deref())),
         })
     }

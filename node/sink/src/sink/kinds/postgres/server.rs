@@ -5,7 +5,7 @@ use std::{fmt, net::IpAddr, time::Duration};
 use anyhow::{Context as _, bail, ensure};
 use percent_encoding::percent_decode_str;
 
-use crate::sink::{kinds::password::Password, spec::Parameters};
+use crate::sink::{kinds::password::Password, settings::spec::Parameters};
 
 pub(super) const PASSWORD: Password = Password { plain: "PGPASSWORD", file: "PGPASSWORD_FILE" };
 const FORM: &str =

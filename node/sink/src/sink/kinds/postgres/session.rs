@@ -18,7 +18,7 @@ use super::{
     sql::{self, Existing, Load, Names},
 };
 use crate::sink::{
-    batch::{Batch, Stream},
+    pipeline::batch::{Batch, Stream},
     table::{Cell, Schema, Table, slug},
 };
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use url::form_urlencoded;
 
 use super::server::Parts;
-use crate::sink::{offset::Offset, spec::Spec};
+use crate::sink::{pipeline::offset::Offset, settings::spec::Spec};
 
 /// Each parameter with its variable. These say where the rows go.
 const PLACE: [(&str, &str); 5] = [

@@ -1,0 +1,214 @@
+//! A range of spool records, decoded for one sink.
+
+use std::{borrow::Cow, collections::BTreeMap, ops::RangeInclusive, path::PathBuf};
+
+use bytes::Bytes;
+use dolomedes_storage::spool::{SpoolEntry, SpoolReader};
+use memchr::memmem::Finder;
+use serde::Deserialize;
+
+use super::destination::Columns;
+use crate::record::{Attachment, Capture, Envelope, Extras, Rendering, StoredFile};
+use crate::sink::{
+    Catalog,
+    settings::spec::Spec,
+    table::{Schema, Source, Table},
+};
+
+/// The records of one job on one node.
+#[derive(Clone, Debug)]
+pub(in crate::sink) struct Stream {
+    /// Random, and the same for the life of the spool.
+    pub id: i64,
+    pub job: String,
+    /// Tells the job from others of its name.
+    pub job_id: u32,
+    /// `JOB-nNODE` in a cluster.
+    pub node: Option<String>,
+    pub out: PathBuf,
+    pub catalog: Catalog,
+}
+
+/// The part of a file name that identifies the stream `id`.
+pub(in crate::sink) fn stream_tag(id: i64) -> String {
+    format!("-{id:012x}-")
+}
+
+pub(in crate::sink) struct Record {
+    pub envelope: Envelope,
+    /// The page's line without a line feed, unless the sink takes only items.
+    pub page: Option<Bytes>,
+    /// The items' lines, unless the sink takes only pages.
+    pub items: Bytes,
+    pub capture: Option<Capture>,
+    pub rendering: Rendering,
+    /// A screenshot, or a download if the sink takes items.
+    pub file: Option<StoredFile>,
+    pub attachment: Option<Attachment>,
+}
+
+/// A line that a sink will never accept.
+pub(in crate::sink) struct Rejection {
+    pub line: Bytes,
+    pub reason: String,
+}
+
+pub(in crate::sink) struct Batch {
+    /// Sequence numbers, including those of records that the state machine refused.
+    pub range: RangeInclusive<u64>,
+    /// The stem of the batch's file names.
+    pub name: String,
+    /// Empty if the sink needs only `tables`.
+    pub records: Vec<Record>,
+    /// The records as rows, if the sink has columns. No table is empty.
+    pub tables: Vec<Table>,
+    /// The `gone` lines, for [`Columns::Current`].
+    pub removals: Vec<Bytes>,
+    /// Lines that could not be made into rows.
+    pub rejected: Vec<Rejection>,
+}
+
+impl Batch {
+    pub(in crate::sink) fn decode(
+        range: RangeInclusive<u64>,
+        entries: Vec<SpoolEntry>,
+        spool: &SpoolReader,
+        spec: &Spec,
+        stream: &Stream,
+    ) -> anyhow::Result<Self> {
+        let input = spec.target.input();
+        let mut tables = Tables::new(stream, input.columns.unwrap_or(Columns::Typed));
+        let mut records = Vec::new();
+        let mut removals = Vec::new();
+        for entry in entries {
+            let (envelope, extras) = Envelope::decode_with_extras(&entry.body)?;
+            let attachment = extras.attachment(spool, entry.seq);
+            let Extras { mut items, capture, file, rendering, gone, .. } = extras;
+            let page = (spec.pages && !envelope.line.is_empty()).then(|| envelope.line.clone());
+            // A record without a page has only `gone` lines.
+            if input.columns == Some(Columns::Current) && envelope.line.is_empty() {
+                removals.extend([std::mem::take(&mut items), gone].into_iter().filter(|_| spec.items));
+            }
+            // Quotes within a string are escaped, so this can only be a key.
+            let is_screenshot =
+                file.is_some() && memchr::memmem::find(&envelope.line, br#""screenshot":""#).is_some();
+            let record = Record {
+                envelope,
+                page,
+                capture,
+                rendering,
+                attachment,
+                file: file.filter(|_| spec.items || is_screenshot),
+                items: if spec.items { items } else { Bytes::new() },
+            };
+            if input.columns.is_some() {
+                tables.add(entry.seq.cast_signed(), &record)?;
+            }
+            if input.records {
+                records.push(record);
+            }
+        }
+        let Tables { pages, items, rejected, .. } = tables;
+        let tables = [pages].into_iter().chain(items);
+        let tables = tables.filter(|table| !table.sources.is_empty()).collect();
+        let origin = stream.node.as_ref().unwrap_or(&stream.job);
+        let name = format!("{origin}{}{:012}", stream_tag(stream.id), range.start());
+        Ok(Self { range, name, records, tables, removals, rejected })
+    }
+}
+
+/// The keys of an item that select its table.
+#[derive(Deserialize)]
+struct Origin<'a> {
+    #[serde(borrow)]
+    rule: Cow<'a, str>,
+    rules_version: &'a str,
+    change: Option<&'a str>,
+}
+
+struct Tables<'a> {
+    stream: &'a Stream,
+    columns: Columns,
+    pages: Table,
+    has_metadata: bool,
+    metadata_key: Finder<'static>,
+    /// In order of appearance, so that the older type of a field is seen first.
+    items: Vec<Table>,
+    /// Indexes into `items` by rule, version and whether the items have a `change`.
+    positions: BTreeMap<(String, String, bool), usize>,
+    rejected: Vec<Rejection>,
+}
+
+impl<'a> Tables<'a> {
+    fn new(stream: &'a Stream, columns: Columns) -> Self {
+        let pages = table(Schema::pages(), stream, columns);
+        Self {
+            stream,
+            columns,
+            pages,
+            has_metadata: false,
+            metadata_key: Finder::new(br#","metadata":{"#),
+            items: Vec::new(),
+            positions: BTreeMap::new(),
+            rejected: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, sequence: i64, record: &Record) -> anyhow::Result<()> {
+        if let Some(line) = &record.page {
+            // Quotes within a string are escaped, so this can only be a key.
+            if !self.has_metadata && self.metadata_key.find(line).is_some() {
+                let wider = table(Schema::pages_with_metadata(), self.stream, self.columns);
+                let earlier = std::mem::replace(&mut self.pages, wider).sources;
+                earlier.into_iter().try_for_each(|source| self.pages.push(source))?;
+                self.has_metadata = true;
+            }
+            let pushed = self.pages.push(Source { key: [self.stream.id, sequence, 0], line: line.clone() });
+            self.reject_on_error(line, pushed);
+        }
+        let lines = record.items.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        for (line, item) in lines.map(|line| record.items.slice_ref(line)).zip(0..) {
+            let source = Source { key: [self.stream.id, sequence, item], line: line.clone() };
+            let pushed = match serde_json::from_slice(&line) {
+                Ok(origin) => match self.table_of(origin)? {
+                    Some(table) => table.push(source),
+                    None => Err(anyhow::anyhow!("the field types of its rules version are unknown")),
+                },
+                Err(error) => Err(error.into()),
+            };
+            self.reject_on_error(&line, pushed);
+        }
+        Ok(())
+    }
+
+    fn table_of(&mut self, origin: Origin<'_>) -> anyhow::Result<Option<&mut Table>> {
+        let key = (origin.rule.into_owned(), origin.rules_version.to_owned(), origin.change.is_some());
+        if let Some(&position) = self.positions.get(&key) {
+            return Ok(self.items.get_mut(position));
+        }
+        let (rule, version, has_changes) = &key;
+        let Some(fields) = self.stream.catalog.load(version)?.remove(rule) else { return Ok(None) };
+        let schema = Schema::items(rule, version, &fields);
+        self.items.push(table(
+            if *has_changes { schema.with_changes() } else { schema },
+            self.stream,
+            self.columns,
+        ));
+        self.positions.insert(key, self.items.len() - 1);
+        Ok(self.items.last_mut())
+    }
+
+    fn reject_on_error(&mut self, line: &Bytes, result: anyhow::Result<()>) {
+        self.rejected
+            .extend(result.err().map(|error| Rejection { line: line.clone(), reason: error.to_string() }));
+    }
+}
+
+fn table(schema: Schema, stream: &Stream, columns: Columns) -> Table {
+    let schema = match columns {
+        Columns::Typed => schema,
+        Columns::Text => schema.untyped(),
+        Columns::Current => schema.current(),
+    };
+    Table::new(schema, &stream.job)
+}
