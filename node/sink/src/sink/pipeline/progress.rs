@@ -73,7 +73,7 @@ impl Boundary {
 
 impl Shared {
     /// The last record that a sink may add to its batch from `first`, and the age at which that batch then ends.
-    pub(crate) fn available(&mut self, spec: &Spec, first: u64, is_repeat: bool) -> (u64, Duration) {
+    pub(in crate::sink) fn available(&mut self, spec: &Spec, first: u64, is_repeat: bool) -> (u64, Duration) {
         let is_flushed = self.flush_upto >= first;
         let Some(boundary) = self.boundary.as_mut().filter(|_| !spec.is_remote() && !is_repeat) else {
             return (self.decided, if is_flushed { Duration::ZERO } else { spec.interval });
