@@ -94,6 +94,10 @@ pub(super) fn kill_now() {
 
 /// The guard's `main`.
 pub(in crate::cli) fn run() -> ExitCode {
+    // `ps` would show `exe`.
+    #[expect(clippy::disallowed_methods, reason = "the name of this process")]
+    let _ = std::fs::write("/proc/self/comm", NAME);
+
     let (sender, lines) = mpsc::sync_channel(1);
     thread::spawn(move || {
         io::stdin().lock().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))

@@ -10,6 +10,9 @@ use tokio::{
 
 use super::{STOP_TIMEOUT, Supervised, code, family::Family, guard};
 
+/// The exit codes with which a shell reports a signal.
+const SIGNAL_CODES: std::ops::RangeInclusive<u8> = 129..=192;
+
 /// What is known about a lease.
 #[derive(Clone)]
 pub(in crate::cli) struct Lease {
@@ -119,7 +122,7 @@ impl Leased {
         };
         match exited {
             // A command that has finished may have started a service on purpose.
-            Some(status) if code(status) <= 128 => Ok(Ending::Exited(status)),
+            Some(status) if !SIGNAL_CODES.contains(&code(status)) => Ok(Ending::Exited(status)),
             // One that a signal has ended leaves its work running.
             Some(status) if self.lease.is_held() => {
                 self.command.stop(STOP_TIMEOUT).await?;
