@@ -230,6 +230,13 @@ fn a_page_below_a_product_is_one_only_if_it_sells() {
         item_at("product", &format!("{URL}_2/{path}"), &page)["id"].clone()
     };
     assert_eq!(id("reviews/add/", ""), Value::Null);
+    let accented = "<h1>Café crème</h1><p class=price>€9</p><button>Add to cart</button>";
+    for (path, is_product) in [("cafe-creme_3/", true), ("cafe-creme_3/reviews/", false)] {
+        assert_eq!(
+            item_at("product", &format!("https://shop.example/{path}"), accented).is_object(),
+            is_product
+        );
+    }
     assert_eq!(id("print", "40063813"), id("", "40063813"));
     assert_ne!(id("red", "40063813"), id("blue", "40063820"));
     assert_ne!(id("red", ""), id("blue", ""));

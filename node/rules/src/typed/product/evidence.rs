@@ -80,9 +80,11 @@ impl Evidence<'_, '_> {
         let Some(heading) = self.document.heading() else { return false };
         let mut segments = address.fetched.path_segments().into_iter().flatten();
         let name = Words::of(&heading.text);
-        if segments.any(|segment| name.are_in(&Words::of(segment)))
-            && segments.any(|it| matches!(it, "review" | "reviews"))
-        {
+        // A slug may spell the name otherwise, as without its accents, but then it usually has the product's number.
+        let is_of_product = |segment: &str| {
+            name.are_in(&Words::of(segment)) || segment.contains(|c: char| c.is_ascii_digit())
+        };
+        if segments.any(is_of_product) && segments.any(|it| matches!(it, "review" | "reviews")) {
             return true;
         }
 
