@@ -53,7 +53,7 @@ struct RuleDigests {
 
 /// How an item compares with its last version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(super) enum Difference {
     New,
     /// With the fields that differ, if they are known.
     Changed(Option<Vec<String>>),
@@ -107,10 +107,10 @@ impl RuleDigests {
     }
 
     /// Compares `item` with the one that was the `nth` of this rule.
-    fn compare(&self, nth: usize, item: &Item) -> Change {
+    fn compare(&self, nth: usize, item: &Item) -> Difference {
         if self.fields.is_empty() {
             let is_same = self.hashes.get(nth) == Some(&hash(&item.data));
-            return if is_same { Change::Unchanged } else { Change::Changed(None) };
+            return if is_same { Difference::Unchanged } else { Difference::Changed(None) };
         }
         let old = self.fields.iter().zip(self.hashes.iter().skip(nth * self.fields.len()));
         let had =
@@ -122,7 +122,7 @@ impl RuleDigests {
         let removed =
             self.fields.iter().filter(|old| fields_of(item).iter().all(|(name, _)| **name != **old));
         let fields: Vec<String> = differing.chain(removed.cloned()).collect();
-        if fields.is_empty() { Change::Unchanged } else { Change::Changed(Some(fields)) }
+        if fields.is_empty() { Difference::Unchanged } else { Difference::Changed(Some(fields)) }
     }
 }
 
@@ -188,15 +188,15 @@ impl Digests {
     }
 
     /// The change of each of `items`, whose digests are `now`.
-    pub(super) fn changes(&self, items: &[Item], now: &Self) -> Vec<Change> {
+    pub(super) fn changes(&self, items: &[Item], now: &Self) -> Vec<Difference> {
         let mut changes = Vec::with_capacity(items.len());
         for (items, new) in items.chunk_by(|a, b| a.rule == b.rule).zip(&now.rules) {
             let old = self.rule(&new.name);
             let positions: Vec<u32> = old.into_iter().flat_map(RuleDigests::occupied).collect();
             changes.extend(items.iter().map(|item| match (old, positions.binary_search(&item.index)) {
-                (Some(old), Ok(_)) if old.all == new.all => Change::Unchanged,
+                (Some(old), Ok(_)) if old.all == new.all => Difference::Unchanged,
                 (Some(old), Ok(nth)) => old.compare(nth, item),
-                _ => Change::New,
+                _ => Difference::New,
             }));
         }
         changes
@@ -248,9 +248,9 @@ mod tests {
     fn describe(last: &Digests, words: &str) -> String {
         let (items, now) = (items(words), Digests::of(&items(words), "v"));
         let changes = last.changes(&items, &now).into_iter().map(|change| match change {
-            Change::New => "new".to_owned(),
-            Change::Unchanged => "same".to_owned(),
-            Change::Changed(fields) => fields.map_or("?".into(), |fields| fields.concat()),
+            Difference::New => "new".to_owned(),
+            Difference::Unchanged => "same".to_owned(),
+            Difference::Changed(fields) => fields.map_or("?".into(), |fields| fields.concat()),
         });
         changes
             .chain(last.gone(&now).map(|(.., position)| format!("gone{position}")))

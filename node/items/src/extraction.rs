@@ -2,10 +2,12 @@
 
 use std::collections::HashSet;
 
+use dolomedes_results::record::Change;
 use dolomedes_rules::{self as rules, Content, ContentFormat, FieldError, FileKind, Item, Problem};
 
 use super::{
-    Comparison, Digests, Held, Input, Line, Output, RuleVersion, changes::Change, documents, hash, item_id,
+    Comparison, Digests, Held, Input, Line, Output, RuleVersion, changes::Difference, documents, hash,
+    item_id,
 };
 
 const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; `cap` in its record says why, and --max-body raises the size limit";
@@ -144,10 +146,10 @@ fn write_items(input: &Input, version: Option<&RuleVersion>, with: &Comparison, 
 
         let change = changes.next();
         let (change, changed_fields) = match &change {
-            Some(Change::Unchanged) if with.only_changes => continue,
-            Some(Change::Unchanged) => (Some("unchanged"), None),
-            Some(Change::Changed(fields)) => (Some("changed"), fields.as_deref()),
-            Some(Change::New) => (Some("new"), None),
+            Some(Difference::Unchanged) if with.only_changes => continue,
+            Some(Difference::Unchanged) => (Some(Change::Unchanged), None),
+            Some(Difference::Changed(fields)) => (Some(Change::Changed), fields.as_deref()),
+            Some(Difference::New) => (Some(Change::New), None),
             None => (None, None),
         };
 
@@ -155,7 +157,7 @@ fn write_items(input: &Input, version: Option<&RuleVersion>, with: &Comparison, 
         if downloads.iter().any(|(rule, _)| *rule == item.rule) {
             let mut item = hold(item, id);
             item.version = with.version;
-            item.change = change.map(str::to_owned);
+            item.change = change;
             item.changed_fields = changed_fields.map(<[_]>::to_vec);
             output.held.push(item);
             continue;

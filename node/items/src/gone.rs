@@ -1,6 +1,7 @@
 //! Items that a page no longer has, and their lines. A core.
 
 use dolomedes_machine::command::item_keys::Label;
+use dolomedes_results::record::Change;
 
 use super::{Comparison, Digests, Line, RuleVersion, item_id};
 
@@ -77,7 +78,7 @@ impl Missed {
             fetched_at,
             data: &serde_json::Map::new(),
             errors: &[],
-            change: Some("gone"),
+            change: Some(Change::Gone),
             changed_fields: None,
             version,
             key: serde_json::from_str(key).ok().filter(|_| self.label.missed_in.is_none()),

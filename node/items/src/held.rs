@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 
 use bytes::Bytes;
 use dolomedes_machine::command::item_keys::{Label, MAX_DIGEST_BYTES};
+use dolomedes_results::record::Change;
 use dolomedes_rules::{Data, FieldError, Item};
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use serde::{Deserialize, Serialize, Serializer};
@@ -43,7 +44,7 @@ pub struct Held {
     pub(super) url: String,
     pub(super) rules_version: String,
     pub(super) fetched_at: String,
-    pub(super) change: Option<String>,
+    pub(super) change: Option<Change>,
     pub(super) changed_fields: Option<Vec<String>>,
     fields: Vec<(String, Box<RawValue>)>,
     errors: Vec<(String, String)>,
@@ -116,7 +117,7 @@ impl Held {
     pub fn compare(&mut self, previous: Option<&[u8]>) -> bool {
         let now = self.digest();
         let differs = previous != Some(&now);
-        self.change = Some(previous.map_or("new", |_| if differs { "changed" } else { "unchanged" }).into());
+        self.change = Some(previous.map_or(Change::New, |_| Change::if_differs(differs)));
         let has_fields = |digest: &[u8]| !digest.is_empty() && digest.len().is_multiple_of(FIELD_BYTES);
         self.changed_fields =
             previous.filter(|old| differs && has_fields(old) && has_fields(&now)).map(|old| {
@@ -182,7 +183,7 @@ impl Held {
             fetched_at: &self.fetched_at,
             data: &Fields(fields),
             errors: &errors,
-            change: self.change.as_deref(),
+            change: self.change,
             changed_fields: self.changed_fields.as_deref(),
             version: self.version,
             key: None,

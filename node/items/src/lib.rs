@@ -21,6 +21,7 @@ use bytes::Bytes;
 use dolomedes_document::scan::ContentType;
 use dolomedes_netproto::fetch::link_header;
 use dolomedes_options::document::read_text;
+use dolomedes_results::record::Change;
 use dolomedes_rules as rules;
 use dolomedes_rules::{
     Answer, Content, FieldError, NaiveDate, Page, Problem, Profile, Request, RuleSet, bound::Bound,
@@ -350,7 +351,7 @@ struct Line<'a, D> {
     data: &'a D,
     errors: &'a [FieldError],
     #[serde(skip_serializing_if = "Option::is_none")]
-    change: Option<&'a str>,
+    change: Option<Change>,
     #[serde(skip_serializing_if = "Option::is_none")]
     changed_fields: Option<&'a [String]>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,25 +1,28 @@
 //! What the last round of a crawl has changed: the state of each item and page before it, compared with that after it.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, HashMap},
     fmt,
+    fs::File,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, ensure};
-use serde::{Deserialize, Serialize};
+use dolomedes_results::{
+    Event, Item, Lines, State, States,
+    record::{Change, UrlOutcome},
+};
+use serde::Serialize;
 use serde_json::Value;
 
-use super::{
-    diff,
-    records::{JsonLines, Record, hash},
-};
+use super::diff;
 
 /// One item or page that differs.
 #[derive(Serialize)]
-pub struct Change {
-    /// `new`, `changed` or `gone`.
-    pub change: &'static str,
+pub struct Difference {
+    /// Never `unchanged`.
+    pub change: Change,
     /// `None` for a page.
     pub rule: Option<String>,
     id: Option<String>,
@@ -37,41 +40,36 @@ struct Field {
     new: Value,
 }
 
-#[derive(Deserialize)]
-struct Item {
-    id: String,
-    url: String,
-    rule: String,
-    fetched_at: String,
-    change: Option<String>,
-    version: Option<u64>,
-    data: Option<BTreeMap<String, Value>>,
+/// The states before a round and after it.
+struct Comparison {
+    start_ms: u64,
+    before: States,
+    after: States,
 }
 
-/// A line. The greatest one of an id is its current state.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
-    version: u64,
-    time: i64,
-    file: usize,
-    offset: u64,
-}
-
-/// By id, the newest line before the round and the newest in it.
-#[derive(Default)]
-struct Pairs(HashMap<u64, [Option<Place>; 2]>);
-
-impl Pairs {
-    fn add(&mut self, id: u64, place: Place, is_in_round: bool) {
-        let newest = &mut self.0.entry(id).or_default()[usize::from(is_in_round)];
-        *newest = Some(place).max(*newest);
+impl Comparison {
+    fn new(start_ms: u64) -> Self {
+        Self { start_ms, before: States::default(), after: States::default() }
     }
 
-    /// The new and the old line of each id that the round has touched.
-    fn touched(self) -> Vec<(Place, Option<Place>)> {
-        let mut pairs = Vec::from_iter(self.0.into_values().filter_map(|[old, new]| Some((new?, old))));
-        pairs.sort_unstable_by_key(|(new, _)| (new.file, new.offset));
-        pairs
+    fn add(&mut self, event: Event) {
+        if event.rank.time_ms < self.start_ms {
+            self.before.add(event);
+        }
+        self.after.add(event);
+    }
+
+    /// The places of the old and the new version, wherever they differ, in the order of the output.
+    fn versions(self) -> Vec<(Option<u64>, Option<u64>)> {
+        let mut versions = Vec::new();
+        for (key, state) in self.after.iter() {
+            let old = self.before.get(key).and_then(State::current_version);
+            if old != state.current_version() {
+                versions.push((state.latest(), old, state.current_version()));
+            }
+        }
+        versions.sort_unstable();
+        versions.into_iter().map(|(_, old, new)| (old, new)).collect()
     }
 }
 
@@ -85,53 +83,50 @@ pub struct Round {
     pub has_items: bool,
     /// Whether it keeps the content of pages.
     pub has_content: bool,
-    start: i64,
+    start_ms: u64,
     out: PathBuf,
-    pages: JsonLines,
+    pages: Lines,
 }
 
-type Visit<'v> = &'v mut dyn FnMut(Change) -> anyhow::Result<()>;
+type Visit<'v> = &'v mut dyn FnMut(Difference) -> anyhow::Result<()>;
 
 impl Round {
     /// `None` if there has been only one.
     pub fn last(out: &Path) -> anyhow::Result<Option<Self>> {
-        let path = out.join("pages.jsonl");
-        let mut pages = JsonLines::open(&path).with_context(|| {
-            format!("cannot read `{}`; pass the output directory of `crawl` or `job export`", path.display())
-        })?;
+        let pages = super::open(out)?;
         let mut first = None;
         let mut failures = HashMap::new();
         let mut has_content = false;
         let mut has_recrawled = false;
-        let unreadable = pages.each(|_, record: Record| {
+        let unreadable = pages.each_record(|_, record| {
             has_content |= record.content.is_some();
-            has_recrawled |= record.change.as_deref().is_some_and(|change| change != "new");
+            has_recrawled |= record.change.is_some_and(|change| change != Change::New);
             let Some(round) = record.round else { return };
             if record.shortfalls.is_empty() {
                 failures.remove(&record.key());
             } else {
                 failures.insert(record.key(), round);
             }
-            first = first.take().max(Some((round, -record.time(), record.fetched_at)));
+            first = first.take().max(Some((round, Reverse(record.time_ms()), record.fetched_at)));
         })?;
         ensure!(
             unreadable == 0,
             "{unreadable} lines of `{}` are not records; repair or remove them",
-            path.display()
+            out.join(dolomedes_results::PAGES_FILE).display()
         );
         ensure!(
             first.is_some() || !has_recrawled,
             "an earlier release has written these rounds without their numbers; run one more"
         );
 
-        let Some((round, start, began)) = first else { return Ok(None) };
+        let Some((round, Reverse(start_ms), began)) = first else { return Ok(None) };
         let failed = failures.values().filter(|it| **it == round).count();
         Ok(Some(Self {
             began,
             failed,
             has_items: out.join("items.jsonl").exists(),
             has_content,
-            start: -start,
+            start_ms,
             out: out.to_owned(),
             pages,
         }))
@@ -140,113 +135,87 @@ impl Round {
     /// Visits the items that differ.
     pub fn items(&self, visit: Visit<'_>) -> anyhow::Result<()> {
         let mut files = Vec::new();
-        let mut pairs = Pairs::default();
-        for path in
-            ["items.jsonl", "gone.jsonl"].map(|name| self.out.join(name)).iter().filter(|path| path.exists())
-        {
-            let mut file =
-                JsonLines::open(path).with_context(|| format!("cannot read `{}`", path.display()))?;
-            let unreadable = file.each(|offset, item: Item| {
-                let time = chrono::DateTime::parse_from_rfc3339(&item.fetched_at)
-                    .map_or(0, |it| it.timestamp_millis());
-                pairs.add(
-                    hash(&item.id),
-                    Place { version: item.version.unwrap_or(0), time, file: files.len(), offset },
-                    time >= self.start,
-                );
-            })?;
-            ensure!(
-                unreadable == 0,
-                "{unreadable} lines of `{}` are not items; repair or remove them",
-                path.display()
-            );
-            files.push(file);
+        for path in ["items.jsonl", "gone.jsonl"].map(|name| self.out.join(name)) {
+            if path.exists() {
+                let file = File::open(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
+                files.push((path.display().to_string(), file));
+            }
+        }
+        let lines = Lines::of(files)?;
+        let mut comparison = Comparison::new(self.start_ms);
+        let mut reader = lines.from(0);
+        while let Some(line) = reader.next_line()? {
+            comparison.add(line.item()?.event(line.place));
         }
 
-        let is_live = |item: &Item| item.change.as_deref() != Some("gone");
-        for (new, old) in pairs.touched() {
-            let mut read = |place: Place| files[place.file].line_at::<Item>(place.offset);
-            let new = read(new)?;
-            let mut fields = BTreeMap::new();
-            let (change, item) = match (old.map(read).transpose()?.filter(is_live), is_live(&new)) {
-                (None, false) => continue,
-                (None, true) => ("new", new),
-                (Some(old), false) => ("gone", old),
-                (Some(old), true) => {
-                    fields = differences(&old, &new);
-                    if fields.is_empty() {
-                        continue;
+        let read = |place| anyhow::Ok(Difference::of_item(Item::parse(&lines.text_at(place)?)?)?);
+        for (old, new) in comparison.versions() {
+            match (old.map(read).transpose()?, new.map(read).transpose()?) {
+                (None, None) => {}
+                (None, Some(new)) => visit(new)?,
+                (Some(old), None) => visit(Difference { change: Change::Gone, ..old })?,
+                (Some(old), Some(new)) => {
+                    let fields = changed_fields(&old.data, &new.data);
+                    if !fields.is_empty() {
+                        visit(Difference { change: Change::Changed, fields, ..new })?;
                     }
-                    ("changed", new)
                 }
-            };
-            visit(Change {
-                change,
-                rule: Some(item.rule),
-                id: Some(item.id),
-                url: item.url,
-                data: item.data.unwrap_or_default(),
-                fields,
-                diff: None,
-            })?;
+            }
         }
         Ok(())
     }
 
     /// Visits the pages that differ: in their content if that is kept, and else as the crawl has judged.
-    pub fn pages(&mut self, visit: Visit<'_>) -> anyhow::Result<()> {
-        let is_live = |record: &Record| matches!(record.status, Some(200..300)) && record.error.is_none();
-        let mut pairs = Pairs::default();
-        self.pages.each(|offset, record: Record| {
-            let is_gone =
-                record.change.as_deref() == Some("gone") || matches!(record.status, Some(301 | 308));
-            if (is_live(&record) || is_gone)
-                && record.outcome != "sitemap"
-                && record.change.as_deref() != Some("unchanged")
-            {
-                pairs.add(
-                    record.key(),
-                    Place { version: 0, time: record.time(), file: 0, offset },
-                    record.time() >= self.start,
-                );
+    pub fn pages(&self, visit: Visit<'_>) -> anyhow::Result<()> {
+        let mut comparison = Comparison::new(self.start_ms);
+        self.pages.each_record(|place, record| {
+            if record.outcome != UrlOutcome::Sitemap {
+                comparison.add(record.event(place));
             }
         })?;
 
-        for (new, old) in pairs.touched() {
-            let new = self.pages.at(new.offset)?;
-            let old = old.map(|old| self.pages.at(old.offset)).transpose()?.filter(is_live);
-            let (change, diff) = match (old, is_live(&new)) {
-                (None, false) => continue,
+        let read = |place| self.pages.record_at(place);
+        for (old, new) in comparison.versions() {
+            match (old.map(read).transpose()?, new.map(read).transpose()?) {
+                (None, None) => {}
+                (Some(old), None) => visit(Difference::of_page(Change::Gone, old.url))?,
+                (_, Some(new)) if new.change == Some(Change::Unchanged) => {}
                 // Its earlier record may have been rotated away.
-                (None, true) if new.change.as_deref() == Some("changed") => ("changed", None),
-                (None, true) => ("new", None),
-                (Some(_), false) => ("gone", None),
-                (Some(old), true) => match old.content.zip(new.content) {
-                    Some((old, new)) if old == new => continue,
-                    texts => {
-                        ("changed", texts.map(|(old, new)| diff::of_pages(&(old + "\n"), &(new + "\n"))))
-                    }
-                },
-            };
-            visit(Change {
-                change,
-                rule: None,
-                id: None,
-                url: new.url,
-                data: BTreeMap::new(),
-                fields: BTreeMap::new(),
-                diff,
-            })?;
+                (None, Some(new)) => visit(Difference::of_page(new.change.unwrap_or(Change::New), new.url))?,
+                (Some(old), Some(new)) => {
+                    let diff = match old.content.zip(new.content) {
+                        Some((old, new)) if old == new => continue,
+                        Some((old, new)) => Some(diff::of_pages(&(old + "\n"), &(new + "\n"))),
+                        None => None,
+                    };
+                    visit(Difference { diff, ..Difference::of_page(Change::Changed, new.url) })?;
+                }
+            }
         }
         Ok(())
     }
 }
 
-fn differences(old: &Item, new: &Item) -> BTreeMap<String, Field> {
+impl Difference {
+    fn of_page(change: Change, url: String) -> Self {
+        Self { change, rule: None, id: None, url, data: BTreeMap::new(), fields: BTreeMap::new(), diff: None }
+    }
+
+    fn of_item(item: Item<'_>) -> serde_json::Result<Self> {
+        let data = item.fields()?;
+        Ok(Self {
+            rule: Some(item.rule.into()),
+            id: Some(item.id.into()),
+            data,
+            ..Self::of_page(Change::New, item.url.into())
+        })
+    }
+}
+
+fn changed_fields(old: &BTreeMap<String, Value>, new: &BTreeMap<String, Value>) -> BTreeMap<String, Field> {
     let mut fields = BTreeMap::new();
-    for name in old.data.iter().chain(&new.data).flat_map(BTreeMap::keys) {
-        let [old, new] = [old, new]
-            .map(|item| item.data.as_ref().and_then(|data| data.get(name)).cloned().unwrap_or_default());
+    for name in old.keys().chain(new.keys()) {
+        let [old, new] = [old, new].map(|data| data.get(name).cloned().unwrap_or_default());
         if old != new {
             fields.insert(name.clone(), Field { old, new });
         }
@@ -254,13 +223,15 @@ fn differences(old: &Item, new: &Item) -> BTreeMap<String, Field> {
     fields
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         /// The other fields are shown only to say which item it is.
         const MAX_CONTEXT: usize = 160;
-        write!(f, "{} {} {}", self.change, self.rule.as_deref().unwrap_or("page"), self.url)?;
+        write!(f, "{} {} {}", self.change.as_str(), self.rule.as_deref().unwrap_or("page"), self.url)?;
+        let is_filled =
+            |value: &Value| !value.is_null() && value.as_array().is_none_or(|list| !list.is_empty());
         let others =
-            self.data.iter().filter(|(name, value)| !self.fields.contains_key(*name) && !value.is_null());
+            self.data.iter().filter(|(name, value)| !self.fields.contains_key(*name) && is_filled(value));
         let mut others = Vec::from_iter(others.map(|(name, value)| format!("{name}: {value}")));
         others.sort_by_key(String::len);
         let context = others.join(", ");

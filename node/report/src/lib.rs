@@ -8,29 +8,25 @@ pub mod changes;
 pub mod diff;
 mod linkers;
 pub mod pages;
-mod records;
 mod referrers;
-mod shortfalls;
 mod simhash;
 mod tally;
 mod texts;
 
-use std::{
-    cmp::Reverse,
-    collections::{HashMap, HashSet},
-    path::Path,
-};
+use std::{cmp::Reverse, path::Path};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{anyhow, ensure};
 use dolomedes_document::trap::PatternUsage;
 use dolomedes_machine::command::shortfalls::Account;
-use dolomedes_sink::record::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink};
+use dolomedes_results::{
+    Lines, PAGES_FILE, Record, State, States,
+    record::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink},
+};
 use serde::Serialize;
 
 use self::{
-    records::{JsonLines, Record},
     referrers::Referrers,
-    tally::{MAX_DEPTH, TIME_BOUNDS, Tally},
+    tally::{MAX_DEPTH, TIME_BOUNDS, Tally, is_page},
     texts::Texts,
 };
 
@@ -39,6 +35,21 @@ const MAX_EXAMPLES: usize = 10;
 
 /// Takes the name of a step and its count so far.
 pub type Progress<'a> = &'a mut dyn FnMut(&str, usize);
+
+fn hash(text: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(text.as_bytes())
+}
+
+/// Opens the records of an output directory.
+fn open(out: &Path) -> anyhow::Result<Lines> {
+    Lines::open(&out.join(PAGES_FILE))
+        .map_err(|error| anyhow!("{error:#}; pass the output directory of `crawl` or `job export`"))
+}
+
+/// Whether the record at this place is the one that describes its page.
+fn is_answer(pages: &States, place: u64, record: &Record) -> bool {
+    pages.get(record.key()).map(State::answer) == Some(place)
+}
 
 /// The findings.
 #[derive(Serialize)]
@@ -144,12 +155,13 @@ struct Skips {
 impl Report {
     /// Reads the output directory `out`. Each list gets up to `limit` rows.
     pub fn read(out: &Path, limit: usize, progress: Progress<'_>) -> anyhow::Result<Self> {
-        let path = out.join("pages.jsonl");
-        let mut file = JsonLines::open(&path).with_context(|| {
-            format!("cannot read `{}`; pass the --out directory of `crawl` or `job export`", path.display())
+        let file = open(out)?;
+        let mut latest = States::default();
+        let unreadable = file.each_record(|place, record| {
+            latest.add(record.event(place));
+            progress("URLs read", latest.iter().len());
         })?;
-        let (latest, unreadable) = records::latest(&mut file, progress)?;
-        ensure!(!latest.is_empty(), "`{}` has no records", path.display());
+        ensure!(latest.iter().len() > 0, "`{}` has no records", out.join(PAGES_FILE).display());
         let mut warnings = Vec::new();
         warnings.extend(
             (unreadable > 0)
@@ -158,16 +170,17 @@ impl Report {
         let texts = Texts::from_archives(out, &mut warnings, progress)?;
 
         let (mut tally, mut pages_without_text, mut start, mut count) = (Tally::default(), 0, None, 0);
-        let mut with_shortfalls = HashSet::new();
+        let mut shortfalls = Account::default();
         let mut referrers = Referrers::default();
-        file.each(|offset, record: Record| {
+        file.each_record(|place, mut record| {
             referrers.add(&record);
-            if !record.shortfalls.is_empty() {
-                with_shortfalls.insert(record.key());
+            // Even a 304 clears the failure before it.
+            if latest.get(record.key()).map(State::latest) == Some(place) {
+                record.shortfalls.drain(..).for_each(|shortfall| shortfalls.add(1, shortfall));
             }
-            if latest.get(&record.key()) == Some(&offset) {
-                pages_without_text += u64::from(record.is_page() && !texts.has(&record));
-                tally.add(offset, &record, record.is_page().then(|| texts.simhash(&record)).flatten(), limit);
+            if is_answer(&latest, place, &record) {
+                pages_without_text += u64::from(is_page(&record) && !texts.has(&record));
+                tally.add(place, &record, is_page(&record).then(|| texts.simhash(&record)).flatten(), limit);
                 count += 1;
                 progress("URLs compared", count);
             }
@@ -176,11 +189,10 @@ impl Report {
             }
         })?;
 
-        let shortfalls = shortfalls::read(&mut file, with_shortfalls)?;
         let cut = tally.truncated;
         warnings.extend((cut > 0).then(|| format!("{cut} bodies are incomplete, so links may be missing; their records have `truncated` and `cap`")));
-        let redirects = chains(&tally, &latest, &mut file, limit)?;
-        let mut page = |offset| file.at(offset).map(Page::from);
+        let redirects = chains(&tally, &latest, &file, limit)?;
+        let mut page = |offset| file.record_at(offset).map(Page::from);
         let slowest =
             tally.slowest.into_sorted_vec().into_iter().map(|Reverse((_, offset))| offset).collect();
         let slow = List { total: tally.slow as usize, ..List::of(slowest, limit, &mut page)? };
@@ -188,15 +200,14 @@ impl Report {
         for row in &mut broken.rows {
             row.former_referrer = row.referrer.take_if(|referrer| referrers.has_changed(&row.url, referrer));
         }
-        linkers::add(&mut broken.rows, &mut file, &latest, limit)?;
-        let mut page = |offset| file.at(offset).map(Page::from);
+        linkers::add(&mut broken.rows, &file, &latest, limit)?;
         let mut groups =
             |keyed| List::of(tally::groups(keyed), limit, |group| List::of(group, MAX_EXAMPLES, &mut page));
         let depth = |depth| if depth < MAX_DEPTH { format!("{depth}") } else { format!("{depth} or more") };
         let bounds = TIME_BOUNDS.iter().map(|bound| format!("under {bound} ms")).chain(["longer".to_owned()]);
         Ok(Self {
             start: start.unwrap_or_default(),
-            urls: latest.len(),
+            urls: latest.iter().len(),
             period: tally.period,
             results: tally
                 .results
@@ -246,18 +257,13 @@ impl Report {
 }
 
 /// The redirect chains, the longest first. A target without a record has no status.
-fn chains(
-    tally: &Tally,
-    latest: &HashMap<u64, u64>,
-    file: &mut JsonLines,
-    limit: usize,
-) -> anyhow::Result<List<Vec<Page>>> {
+fn chains(tally: &Tally, latest: &States, file: &Lines, limit: usize) -> anyhow::Result<List<Vec<Page>>> {
     let mut starts = tally.chain_starts.clone();
     starts.sort_by_cached_key(|start| Reverse(tally.chain(*start).len()));
     List::of(starts, limit, |start| {
         let (mut pages, mut target) = (Vec::new(), None);
         for url in tally.chain(start) {
-            match latest.get(&url).map(|offset| file.at(*offset)).transpose()? {
+            match latest.get(url).map(|state| file.record_at(state.answer())).transpose()? {
                 Some(mut record) => {
                     target = record.redirect_to.take();
                     pages.push(record.into());
@@ -281,15 +287,17 @@ fn skips(out: &Path, counts: SkipCounts) -> anyhow::Result<Vec<Skips>> {
     rows.sort_by_key(|row| Reverse(row.count));
     let path = out.join(SKIPPED_FILE);
     if path.exists() {
-        let mut file = JsonLines::open(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
-        file.each(|_, link: SkippedLink<'static>| {
+        let file = Lines::open(&path)?;
+        let mut reader = file.from(0);
+        while let Some(line) = reader.next_line()? {
+            let Ok(link) = serde_json::from_slice::<SkippedLink<'static>>(line.text) else { continue };
             if let Some(Skips { examples, .. }) = rows.iter_mut().find(|row| row.reason == link.reason)
                 && examples.len() < MAX_EXAMPLES
                 && examples.iter().all(|known| known.url != link.url)
             {
                 examples.push(link);
             }
-        })?;
+        }
     }
     Ok(rows)
 }

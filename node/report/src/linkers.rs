@@ -2,33 +2,23 @@
 
 use std::collections::{HashMap, HashSet};
 
-use dolomedes_sink::record::LinkIds;
+use dolomedes_results::{Lines, States, record::LinkIds};
 
-use super::{
-    List, Page,
-    records::{JsonLines, Record, hash},
-};
+use super::{List, Page, hash, is_answer};
 
 const MAX_HOPS: usize = 32;
 
-/// Gives each of `broken` up to `limit` referrers. `latest` has the offsets of the records that count.
-pub(super) fn add(
-    broken: &mut [Page],
-    file: &mut JsonLines,
-    latest: &HashMap<u64, u64>,
-    limit: usize,
-) -> anyhow::Result<()> {
+/// Gives each of `broken` up to `limit` referrers.
+pub(super) fn add(broken: &mut [Page], file: &Lines, latest: &States, limit: usize) -> anyhow::Result<()> {
     if broken.is_empty() {
         return Ok(());
     }
     let rows: HashMap<u64, usize> = broken.iter().map(|page| hash(&page.url)).zip(0..).collect();
     let mut targets = Vec::new();
     let mut redirects = HashMap::new();
-    file.each(|offset, record: Record| {
+    file.each_record(|place, record| {
         let url = hash(&record.url);
-        if latest.get(&record.key()) == Some(&offset)
-            && (rows.contains_key(&url) || record.redirect_to.is_some())
-        {
+        if is_answer(latest, place, &record) && (rows.contains_key(&url) || record.redirect_to.is_some()) {
             targets.extend(LinkIds::id_of(&record.trace_id).map(|id| (id, url)));
             redirects.extend(record.redirect_to.map(|target| (url, hash(&target))));
         }
@@ -42,8 +32,8 @@ pub(super) fn add(
         }
     }
 
-    file.each(|offset, record: Record| {
-        if latest.get(&record.key()) != Some(&offset) {
+    file.each_record(|place, record| {
+        if !is_answer(latest, place, &record) {
             return;
         }
         for row in record.link_ids.iter().filter_map(|id| row_of_id.get(id)).collect::<HashSet<_>>() {

@@ -4,8 +4,6 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::records::{self, JsonLines};
-
 const COLUMNS: [&str; 9] =
     ["url", "status", "title", "content_type", "error", "redirect_to", "fetched_at", "metadata", "content"];
 
@@ -14,11 +12,9 @@ pub fn each(
     out: &Path,
     mut visit: impl FnMut(Vec<(&str, Value)>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let mut file = JsonLines::open(&out.join("pages.jsonl"))?;
-    let mut offsets = Vec::from_iter(records::latest(&mut file, &mut |_, _| {})?.0.into_values());
-    offsets.sort_unstable();
-    for offset in offsets {
-        let mut record: serde_json::Map<String, Value> = file.line_at(offset)?;
+    let file = super::open(out)?;
+    for place in file.pages()?.places(|state| Some(state.answer())) {
+        let mut record: serde_json::Map<String, Value> = serde_json::from_slice(&file.text_at(place)?)?;
         if record.get("outcome") != Some(&json!("sitemap")) {
             visit(COLUMNS.into_iter().filter_map(|name| Some((name, record.remove(name)?))).collect())?;
         }

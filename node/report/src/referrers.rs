@@ -2,25 +2,27 @@
 
 use std::collections::HashMap;
 
-use super::records::{Record, hash};
+use dolomedes_results::{Record, record::Change};
+
+use super::hash;
 
 /// Times in Unix milliseconds, by the hash of a URL.
 #[derive(Default)]
 pub(super) struct Referrers {
-    first_failure: HashMap<u64, i64>,
-    last_change: HashMap<u64, i64>,
+    first_failure: HashMap<u64, u64>,
+    last_change: HashMap<u64, u64>,
 }
 
 impl Referrers {
     /// Takes every record, in any order.
     pub(super) fn add(&mut self, record: &Record) {
         if record.error.is_some() {
-            let first = self.first_failure.entry(hash(&record.url)).or_insert(i64::MAX);
-            *first = record.time().min(*first);
+            let first = self.first_failure.entry(hash(&record.url)).or_insert(u64::MAX);
+            *first = record.time_ms().min(*first);
         }
-        if matches!(record.change.as_deref(), Some("changed" | "gone")) {
-            let last = self.last_change.entry(hash(&record.url)).or_insert(i64::MIN);
-            *last = record.time().max(*last);
+        if matches!(record.change, Some(Change::Changed | Change::Gone)) {
+            let last = self.last_change.entry(hash(&record.url)).or_insert(u64::MIN);
+            *last = record.time_ms().max(*last);
         }
     }
 

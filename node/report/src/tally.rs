@@ -6,13 +6,13 @@ use std::{
 };
 
 use dolomedes_document::trap::{Usage, is_secondary};
-use dolomedes_sink::record::{SkipCounts, SkipReason};
+use dolomedes_results::{
+    Record, page_key,
+    record::{SkipCounts, SkipReason},
+};
 use url::Url;
 
-use super::{
-    records::{Record, hash},
-    simhash::Leaders,
-};
+use super::{hash, simhash::Leaders};
 
 /// The upper bounds of the bars of response times, in milliseconds.
 pub(super) const TIME_BOUNDS: [u64; 6] = [50, 100, 250, 500, 1_000, 3_000];
@@ -36,9 +36,9 @@ pub(super) struct Tally {
     /// Milliseconds and offsets.
     pub slowest: BinaryHeap<Reverse<(u64, u64)>>,
     /// The hash of each redirect's target, by the hash of its URL.
-    pub redirects: HashMap<u64, u64>,
+    pub redirects: HashMap<u128, u128>,
     /// The redirects that a link or seed led to.
-    pub chain_starts: Vec<u64>,
+    pub chain_starts: Vec<u128>,
     /// Keys and offsets. Pages with the same key form a group.
     pub titles: Vec<(u64, u64)>,
     pub texts: Vec<(u64, u64)>,
@@ -46,30 +46,28 @@ pub(super) struct Tally {
     leaders: Leaders,
 }
 
-impl Record {
-    /// The bar that it counts towards.
-    fn result(&self) -> &'static str {
-        match (self.error.as_deref(), self.status) {
-            (None, _) if self.redirect_to.is_some() => "redirect",
-            (None, _) => "ok",
-            (Some("reserved"), _) => "reserved",
-            (Some("robots" | "excluded" | "unlinked"), _) => "not requested",
-            (_, Some(400..500)) => "client error",
-            (_, Some(500..)) => "server error",
-            _ => "other failure",
-        }
+/// The bar that a record counts towards.
+fn result(record: &Record) -> &'static str {
+    match (record.error.as_deref(), record.status) {
+        (None, _) if record.redirect_to.is_some() => "redirect",
+        (None, _) => "ok",
+        (Some("reserved"), _) => "reserved",
+        (Some("robots" | "excluded" | "unlinked"), _) => "not requested",
+        (_, Some(400..500)) => "client error",
+        (_, Some(500..)) => "server error",
+        _ => "other failure",
     }
+}
 
-    pub(super) fn is_page(&self) -> bool {
-        let is_html = self.content_type.as_deref().is_none_or(|it| it.contains("html"));
-        self.result() == "ok" && self.outcome == "fetched" && is_html
-    }
+pub(super) fn is_page(record: &Record) -> bool {
+    let is_html = record.content_type.as_deref().is_none_or(|it| it.contains("html"));
+    record.is_fetched() && record.redirect_to.is_none() && is_html
 }
 
 impl Tally {
     /// Adds a URL's latest record. `limit`: how many of the slowest pages to keep.
     pub(super) fn add(&mut self, offset: u64, record: &Record, simhash: Option<u64>, limit: usize) {
-        let result = record.result();
+        let result = result(record);
         *self.results.entry(result).or_default() += 1;
         *self.depths.entry(record.depth.min(MAX_DEPTH)).or_default() += 1;
         self.truncated += u64::from(record.truncated);
@@ -95,8 +93,8 @@ impl Tally {
             }
         }
         if let Some(target) = &record.redirect_to {
-            self.redirects.insert(hash(&record.url), hash(target));
-            self.chain_starts.extend((record.hops == 0).then(|| hash(&record.url)));
+            self.redirects.insert(page_key(&record.url), page_key(target));
+            self.chain_starts.extend((record.hops == 0).then(|| page_key(&record.url)));
         }
         self.add_skips(record);
         if result == "ok"
@@ -105,13 +103,14 @@ impl Tally {
             let is_secondary = is_secondary(&url, record.robots.noindex, record.canonical.as_deref());
             self.usage.add(&url, record.referrer.as_deref(), is_secondary);
         }
-        if record.is_page() {
+        if is_page(record) {
             self.add_page(offset, record, simhash);
         }
     }
 
     /// The records of earlier releases have only the counts in `links`.
-    fn add_skips(&mut self, Record { skips, links, .. }: &Record) {
+    fn add_skips(&mut self, record: &Record) {
+        let (skips, links) = (record.skips(), record.links);
         let older = [
             (SkipReason::Scope, links.out_of_scope),
             (SkipReason::Nofollow, links.nofollow),
@@ -134,7 +133,7 @@ impl Tally {
     }
 
     /// The URLs of a chain by their hashes, up to the first that does not redirect or that repeats.
-    pub(super) fn chain(&self, start: u64) -> Vec<u64> {
+    pub(super) fn chain(&self, start: u128) -> Vec<u128> {
         const MAX_LENGTH: usize = 32;
         let mut chain = vec![start];
         while let Some(next) = chain.last().and_then(|last| self.redirects.get(last)) {

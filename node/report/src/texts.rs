@@ -4,6 +4,7 @@ use std::{collections::HashMap, path::Path};
 
 use dolomedes_document::scan::{ContentType, DocumentKind};
 use dolomedes_netproto::fetch::{Limits, decode_body};
+use dolomedes_results::Record;
 use dolomedes_rules::{Content, ContentFormat, Page, extract};
 use dolomedes_sink::{
     archive::{MAX_BODY, Reader},
@@ -12,11 +13,7 @@ use dolomedes_sink::{
 };
 use url::Url;
 
-use super::{
-    Progress,
-    records::{Record, hash},
-    simhash,
-};
+use super::{Progress, hash, simhash};
 
 /// The SimHash of each archived page, by the hash of its `digest`.
 #[derive(Default)]

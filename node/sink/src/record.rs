@@ -4,21 +4,12 @@
 mod envelope;
 mod file;
 mod large_body;
-mod link_ids;
-mod outcome;
-mod page;
-mod skip;
 
-pub use link_ids::LinkIds;
+pub use dolomedes_results::record::*;
 
 pub(crate) use self::large_body::read_block;
 pub use self::{
     envelope::{Capture, Envelope, Exchange, Extras, Rendering, Truncated},
     file::{FILES_DIR, StoredFile},
     large_body::{Attachment, LargeBody, Payload},
-    outcome::UrlOutcome,
-    page::{
-        LinkCounts, OptionalKeys, PageRecord, RenderRecord, RobotsFlags, Timings, Word, blake3_digest, millis,
-    },
-    skip::{SKIPPED_FILE, SkipCounts, SkipReason, SkippedLink},
 };

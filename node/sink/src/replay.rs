@@ -1,19 +1,14 @@
 //! The latest response to each request of a crawl, from its WARC files.
 
 use std::{
-    collections::HashMap,
-    fs::File,
-    io::{BufRead as _, BufReader, Write as _},
-    ops::Range,
-    os::unix::fs::FileExt as _,
-    path::Path,
+    collections::HashMap, fs::File, io::Write as _, ops::Range, os::unix::fs::FileExt as _, path::Path,
 };
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use dolomedes_results::{Lines, PAGES_FILE};
 use dolomedes_rules::RequestRecord;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
@@ -49,13 +44,6 @@ enum Entry {
     Reserved,
 }
 
-#[derive(Deserialize)]
-struct Record {
-    url: String,
-    error: Option<String>,
-    request: Option<RequestRecord>,
-}
-
 /// The responses, unpacked into a temporary file.
 pub struct Replay {
     file: File,
@@ -66,7 +54,11 @@ pub struct Replay {
 }
 
 fn key(url: &str, request: Option<&RequestRecord>) -> u128 {
-    xxh3_128(format!("{url} {}", request.map_or("", |it| &it.id)).as_bytes())
+    key_by_id(url, request.map_or("", |it| &it.id))
+}
+
+fn key_by_id(url: &str, request_id: &str) -> u128 {
+    xxh3_128(format!("{url} {request_id}").as_bytes())
 }
 
 impl Replay {
@@ -96,7 +88,7 @@ impl Replay {
                 replay.add(capture, &mut bodies).with_context(unreadable)?;
             }
         }
-        replay.add_failures(&out.join("pages.jsonl")).context("cannot read pages.jsonl")?;
+        replay.add_failures(&out.join(PAGES_FILE))?;
         Ok(replay)
     }
 
@@ -142,11 +134,10 @@ impl Replay {
     /// Only the records know that a response was a ban notice, or that a later request got none.
     fn add_failures(&mut self, path: &Path) -> anyhow::Result<()> {
         let mut failures = HashMap::new();
-        for line in BufReader::new(File::open(path)?).split(b'\n') {
-            let Ok(Record { url, error, request }) = serde_json::from_slice(&line?) else { continue };
-            let own = key(&url, request.as_ref());
-            match error.as_deref() {
-                Some("not_archived" | "unlinked") => continue,
+        Lines::open(path)?.each_record(|_, record| {
+            let own = key_by_id(&record.url, record.request_id());
+            match record.error.as_deref() {
+                Some("not_archived" | "unlinked") => return,
                 None
                 | Some(
                     "status_400" | "status_401" | "status_403" | "status_404" | "status_410"
@@ -156,7 +147,7 @@ impl Replay {
                 Some("robots") => failures.insert(own, Entry::Disallowed),
                 Some(_) => failures.insert(own, Entry::Failed),
             };
-        }
+        })?;
         self.entries.extend(failures);
         Ok(())
     }

@@ -3,6 +3,7 @@
 
 use std::array;
 
+use dolomedes_results::record::UrlOutcome;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 
 /// The category of a record. The numbers are stored, so add new classes at the end.
@@ -26,6 +27,19 @@ pub enum Class {
 impl Class {
     const ALL: [Class; 6] =
         [Class::Ok, Class::ErrorStatus, Class::Redirect, Class::Failed, Class::Refused, Class::Sitemap];
+
+    /// That of a record.
+    #[doc(hidden)]
+    pub fn of(outcome: UrlOutcome, has_error: bool) -> Self {
+        match outcome {
+            UrlOutcome::Fetched if has_error => Self::ErrorStatus,
+            UrlOutcome::Fetched => Self::Ok,
+            UrlOutcome::Redirected => Self::Redirect,
+            UrlOutcome::Sitemap => Self::Sitemap,
+            UrlOutcome::Refused => Self::Refused,
+            UrlOutcome::Failed => Self::Failed,
+        }
+    }
 
     /// Its stored number.
     pub fn number(self) -> u8 {

@@ -12,8 +12,9 @@ use anyhow::{Context as _, ensure};
 use aws_lc_rs::digest::{self, Digest, SHA256};
 use data_encoding::HEXLOWER;
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
+use dolomedes_results::{Lines, PAGES_FILE, record::UrlOutcome};
 use flate2::{Compression, write::GzEncoder};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 use zip::{CompressionMethod, ZipArchive, ZipWriter, write::SimpleFileOptions};
 
@@ -95,7 +96,7 @@ pub fn pack(
     let captures = package.add("indexes/index.cdx.gz", |to| write_index(&index, &sizes, to, &mut blocks))?;
     blocks.rewind()?;
     package.add("indexes/index.idx", |to| Ok(io::copy(&mut blocks, to)?))?;
-    let pages = package.add("pages/pages.jsonl", |to| write_pages(&out.join("pages.jsonl"), to))?;
+    let pages = package.add("pages/pages.jsonl", |to| write_pages(&out.join(PAGES_FILE), to))?;
     for name in sizes.keys() {
         package.add(&format!("archive/{name}"), |to| {
             Ok(io::copy(&mut File::open(directory.join(name))?, to)?)
@@ -220,36 +221,18 @@ fn parse_entry(line: &str) -> Option<(&str, String, u64)> {
     Some((key, fields["filename"].as_str()?.to_owned(), number("offset")?.checked_add(number("length")?)?))
 }
 
-#[derive(Deserialize)]
-struct Record {
-    url: String,
-    requested_url: Option<String>,
-    fetched_at: String,
-    outcome: String,
-    title: Option<String>,
-    charset: Option<String>,
-    content_type: Option<String>,
-    status: Option<u16>,
-    /// It is 0 for a page that `--reextract` has read from the archive.
-    bytes_wire: u64,
-    request: Option<dolomedes_rules::RequestRecord>,
-}
-
 /// Lists each download of a page or a PDF that a browser can open by its URL. Returns their number.
 fn write_pages(records: &Path, to: &mut impl Write) -> anyhow::Result<u64> {
-    let unreadable = || format!("cannot read `{}`; {DAMAGED}", records.display());
     writeln!(to, r#"{{"format": "json-pages-1.0", "id": "pages", "title": "All Pages"}}"#)?;
     let mut count = 0;
-    for line in BufReader::new(File::open(records).with_context(unreadable)?).split(b'\n') {
-        let record: Record = serde_json::from_slice(&line?).with_context(unreadable)?;
+    let lines = Lines::open(records).context(DAMAGED)?;
+    let mut reader = lines.from(0);
+    while let Some(line) = reader.next_line()? {
+        let record = line.record()?;
         let is_page = record.charset.is_some() || record.content_type.as_deref() == Some("application/pdf");
-        let is_get = record.request.is_none_or(|request| request.body().is_none());
-        if is_page
-            && is_get
-            && record.outcome == "fetched"
-            && record.status == Some(200)
-            && record.bytes_wire > 0
-        {
+        // A page that `--reextract` has read from the archive has no bytes on the wire.
+        let is_download = record.status == Some(200) && record.bytes_wire > 0;
+        if is_page && is_download && !record.is_post() && record.outcome == UrlOutcome::Fetched {
             count += 1;
             let url = record.requested_url.unwrap_or(record.url);
             let page = json!({"id": count.to_string(), "url": url, "ts": record.fetched_at, "title": record.title.as_ref().unwrap_or(&url)});

@@ -1,49 +1,18 @@
 //! What the rounds of a crawl have found at each URL.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    fs::File,
-    io::{BufRead as _, BufReader, Seek as _, SeekFrom},
+    collections::BTreeMap,
     path::{Path, PathBuf},
 };
 
-use anyhow::Context as _;
 use dolomedes_document::url::{CanonicalRules, canonicalize};
-use serde::Deserialize;
+use dolomedes_recrawl::copy::Notices;
+use dolomedes_results::{
+    Lines, Observation, PAGES_FILE, Record, fault::shortfall::Shortfall, record::UrlOutcome,
+};
 use url::Url;
 
-const RECORDS: &str = "pages.jsonl";
 const MAX_HOPS: usize = 32;
-
-#[derive(Deserialize)]
-struct Record {
-    url: String,
-    requested_url: Option<String>,
-    status: Option<u16>,
-    error: Option<String>,
-    outcome: String,
-    hops: u32,
-    bytes_decoded: u64,
-    title: Option<String>,
-    charset: Option<String>,
-    digest: Option<String>,
-    redirect_to: Option<String>,
-    referrer: Option<String>,
-    file: Option<String>,
-    file_name: Option<String>,
-    render: Option<serde::de::IgnoredAny>,
-    #[serde(default)]
-    external: bool,
-    #[serde(default)]
-    shortfalls: Vec<Shortfall>,
-    content: Option<String>,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Shortfall {
-    pub kind: String,
-    pub cause: String,
-}
 
 /// The last good response for a URL.
 pub(crate) struct Body {
@@ -56,8 +25,8 @@ pub(crate) struct Body {
     pub title: Option<String>,
     pub digest: Option<String>,
     is_empty: bool,
-    /// The offset of its record.
-    offset: u64,
+    /// That of its record.
+    place: u64,
 }
 
 impl Body {
@@ -69,6 +38,7 @@ impl Body {
 /// A URL, as of its latest record.
 pub(crate) struct Entry {
     pub url: String,
+    pub observation: Observation,
     pub status: Option<u16>,
     pub error: Option<String>,
     pub shortfall: Option<Shortfall>,
@@ -87,7 +57,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn is_gone(&self) -> bool {
-        matches!(self.status, Some(404 | 410))
+        self.observation == Observation::Gone && self.status.is_some() && !self.is_reserved()
     }
 
     pub(crate) fn is_reserved(&self) -> bool {
@@ -106,50 +76,28 @@ pub struct Index {
     /// The first page that a seed has led to.
     pub(crate) start: Option<Url>,
     rules: CanonicalRules,
-}
-
-fn each_record(out: &Path, mut visit: impl FnMut(u64, Record)) -> anyhow::Result<()> {
-    let path = out.join(RECORDS);
-    let unreadable = || format!("cannot read `{}`", path.display());
-    let mut offset = 0;
-    for line in BufReader::new(File::open(&path).with_context(unreadable)?).split(b'\n') {
-        let line = line.with_context(unreadable)?;
-        visit(offset, serde_json::from_slice(&line).with_context(unreadable)?);
-        offset += line.len() as u64 + 1;
-    }
-    Ok(())
-}
-
-/// The digests of the bodies that stand in for other pages: a ban notice, or one that has replaced several different ones.
-fn notices(out: &Path) -> anyhow::Result<HashSet<String>> {
-    const MIN_REPLACED: usize = 3;
-    let mut notices = HashSet::new();
-    let mut firsts = HashMap::new();
-    let mut replaced = HashMap::<String, HashSet<String>>::new();
-    each_record(out, |_, record| {
-        let Some(digest) = record.digest.filter(|_| matches!(record.status, Some(200..300))) else { return };
-        let mut is_notice = record.error.as_deref() == Some("host_blocked");
-        // Only a first version counts, so that a page which comes back again and again replaces just one.
-        let first: &String = firsts.entry(record.url).or_insert_with(|| digest.clone());
-        if *first != digest && record.charset.is_some() {
-            let others = replaced.entry(digest.clone()).or_default();
-            others.insert(first.clone());
-            is_notice |= others.len() >= MIN_REPLACED;
-        }
-        notices.extend(is_notice.then_some(digest));
-    })?;
-    Ok(notices)
+    records: Lines,
 }
 
 impl Index {
     /// `rules` are those of the crawl.
     pub fn read(out: &Path, rules: CanonicalRules) -> anyhow::Result<Self> {
-        let notices = notices(out)?;
-        let mut index = Self { out: out.to_owned(), entries: BTreeMap::new(), start: None, rules };
-        each_record(out, |offset, record| {
-            let is_notice = record.digest.as_ref().is_some_and(|digest| notices.contains(digest));
-            index.add(offset, record, is_notice);
-        })?;
+        let records = Lines::open(&out.join(PAGES_FILE))?;
+        let mut notices = Notices::default();
+        let mut reader = records.from(0);
+        while let Some(line) = reader.next_line()? {
+            notices.add(line.record()?);
+        }
+
+        let mut index = Self {
+            out: out.to_owned(),
+            entries: BTreeMap::new(),
+            start: None,
+            rules,
+            records: Lines::default(),
+        };
+        records.each_record(|place, record| index.add(place, notices.include(&record), record))?;
+        index.records = records;
         Ok(index)
     }
 
@@ -165,14 +113,15 @@ impl Index {
         })
     }
 
-    fn add(&mut self, offset: u64, record: Record, is_notice: bool) {
+    fn add(&mut self, place: u64, is_notice: bool, record: Record) {
+        let observation = record.observation();
         let Ok(url) = Url::parse(record.requested_url.as_ref().unwrap_or(&record.url)) else { return };
-        let is_seed = record.referrer.is_none() && record.outcome != "sitemap";
+        let is_seed = record.referrer.is_none() && record.outcome != UrlOutcome::Sitemap;
         if is_seed && record.error.is_none() && record.redirect_to.is_none() {
             self.start.get_or_insert_with(|| url.clone());
         }
 
-        let is_page = record.charset.is_some() && record.outcome == "fetched";
+        let is_page = record.charset.is_some() && record.outcome == UrlOutcome::Fetched;
         let before = self.entries.remove(&record.url);
         let was_doubtful = before.as_ref().is_some_and(|entry| entry.is_doubtful);
         let mut body =
@@ -195,16 +144,17 @@ impl Index {
                 title: record.title,
                 digest: record.digest,
                 is_empty,
-                offset,
+                place,
             });
         }
         let entry = Entry {
             url: record.url.clone(),
+            observation,
             status: record.status,
             error: record.error,
             shortfall: record.shortfalls.into_iter().next(),
             // A page with a refresh is still a page.
-            redirect_to: record.redirect_to.filter(|_| record.outcome == "redirected"),
+            redirect_to: record.redirect_to.filter(|_| record.outcome == UrlOutcome::Redirected),
             referrer: record.referrer,
             is_seed,
             is_page,
@@ -238,10 +188,6 @@ impl Index {
 
     /// The `content` of a body's record.
     pub(crate) fn content(&self, body: &Body) -> anyhow::Result<String> {
-        let mut file = BufReader::new(File::open(self.out.join(RECORDS))?);
-        let mut line = String::new();
-        file.seek(SeekFrom::Start(body.offset))?;
-        file.read_line(&mut line)?;
-        Ok(serde_json::from_str::<Record>(&line)?.content.unwrap_or_default())
+        Ok(self.records.record_at(body.place)?.content.unwrap_or_default())
     }
 }

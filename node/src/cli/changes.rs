@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io::Write as _, path::PathBuf};
 
-use dolomedes_report::changes::{Change, Round};
+use dolomedes_report::changes::{Difference, Round};
 
 use super::{Exit, table::unless_closed};
 
@@ -17,15 +17,17 @@ pub(super) struct ChangesArgs {
 }
 
 pub(super) fn run(args: &ChangesArgs) -> anyhow::Result<Exit> {
-    let Some(mut round) = Round::last(&args.out)? else {
+    let Some(round) = Round::last(&args.out)? else {
         eprintln!(
             "there is nothing to compare yet; run the crawl again with --refresh, which starts its second round"
         );
         return Ok(Exit::Done);
     };
     let mut counts = BTreeMap::<_, u64>::new();
-    let mut print = |change: Change| {
-        *counts.entry((if change.rule.is_some() { "item" } else { "page" }, change.change)).or_default() += 1;
+    let mut print = |change: Difference| {
+        *counts
+            .entry((if change.rule.is_some() { "item" } else { "page" }, change.change.as_str()))
+            .or_default() += 1;
         let text = if args.json { serde_json::to_string(&change)? } else { change.to_string() };
         Ok(writeln!(std::io::stdout(), "{text}")?)
     };

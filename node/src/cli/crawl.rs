@@ -99,7 +99,8 @@ pub(super) fn run(
         let saved = save.map_or(Ok(()), |save| save.write(&ended));
         let summary = FullSummary {
             summary,
-            resumed_pages: watch.stats.partial_pages(),
+            this_run: watch.stats.this_run(),
+            is_resumed: watch.stats.is_partial() || summary.already_finished,
             skips: watch.stats.skips(),
             actions: watch.stats.actions(),
             shells: watch.stats.shells(),

@@ -14,14 +14,11 @@ use dolomedes_netproto::wire::{
     Client,
     v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
 };
+use dolomedes_results::{CurrentItems, Item, Lines};
 use dolomedes_rpc::call;
-use dolomedes_sink::sink::CurrentItems;
+use dolomedes_sink::sink::{Export, Format};
 
-use super::{
-    Exit, Usage,
-    progress::counter,
-    table::{Format, Table},
-};
+use super::{Exit, Usage, progress::counter, table};
 
 #[derive(Args)]
 pub(super) struct ItemsArgs {
@@ -59,7 +56,7 @@ pub(super) fn run(ItemsArgs { out, table }: &ItemsArgs) -> anyhow::Result<Exit> 
 }
 
 /// The files with the items of an output directory.
-pub(super) fn files_in(out: &Path) -> anyhow::Result<Vec<(String, File)>> {
+pub(super) fn files_in(out: &Path) -> anyhow::Result<Lines> {
     let mut files = Vec::new();
     for name in [FILE, GONE_FILE] {
         let path = out.join(name);
@@ -76,7 +73,7 @@ pub(super) fn files_in(out: &Path) -> anyhow::Result<Vec<(String, File)>> {
             }
         }
     }
-    Ok(files)
+    Ok(Lines::of(files)?)
 }
 
 pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> anyhow::Result<Exit> {
@@ -136,30 +133,29 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
             break;
         }
     }
-    table.write(vec![(format!("job {name}"), file.into_inner().context(TEMPORARY)?)], name)
+    table.write(Lines::of([(format!("job {name}"), file.into_inner().context(TEMPORARY)?)])?, name)
 }
 
 impl TableArgs {
-    fn write(&self, files: Vec<(String, File)>, job: &str) -> anyhow::Result<Exit> {
-        let format = self.format.or_else(|| Format::of(self.file.as_ref()?).ok());
+    fn write(&self, lines: Lines, job: &str) -> anyhow::Result<Exit> {
+        let format = self.format.or_else(|| table::format_of(self.file.as_ref()?, None).ok());
         if format.is_none() && self.file.is_some() {
             eprintln!(
                 "warning: the file's extension names no format, so it gets JSON Lines; --format chooses one"
             );
         }
         let rules = self.rules.as_deref().map(RuleVersion::load).transpose().map_err(Usage)?;
-        let mut items = CurrentItems::read(files, &mut counter("lines read"))?;
+        let mut items = CurrentItems::read(lines, &mut counter("lines read"))?;
         if let Some(rule) = &self.rule {
             keep_rule(&mut items, rule)?;
-            items.rule = Some(rule.clone());
         }
-        Table {
-            is_exact: self.exact,
+        let export = Export {
+            rule: self.rule.as_deref(),
             job,
-            rules: rules.as_ref(),
-            ..Table::new(format.unwrap_or(Format::Jsonl))
-        }
-        .write(&items, self.file.as_deref())?;
+            is_exact: self.exact,
+            ..Export::new(&items, rules.as_ref())
+        };
+        table::write(&export, format.unwrap_or(Format::Jsonl), self.file.as_deref())?;
 
         let Some(path) = &self.file else { return Ok(Exit::Done) };
         let summary = match self.json {
@@ -174,15 +170,11 @@ impl TableArgs {
 }
 
 fn keep_rule(items: &mut CurrentItems, wanted: &str) -> anyhow::Result<()> {
-    #[derive(serde::Deserialize)]
-    struct Line {
-        rule: String,
-    }
     let mut names = BTreeSet::new();
     items.retain(|line| {
-        let Ok(Line { rule }) = serde_json::from_slice(line) else { return false };
+        let Ok(Item { rule, .. }) = Item::parse(line) else { return false };
         let is_wanted = rule == wanted;
-        names.insert(rule);
+        names.insert(rule.into_owned());
         is_wanted
     })?;
     ensure!(

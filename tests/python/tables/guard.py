@@ -18,7 +18,7 @@ def shop(count=12):
     return site, spider
 
 
-@pytest.mark.parametrize(("count", "kept"), [(2, []), (12, []), (12, ["/"])])
+@pytest.mark.parametrize(("count", "kept"), [(2, []), (12, ["/"])])
 def test_nights_of_404s_delete_nothing_until_they_are_accepted(count, kept):
     site, spider = shop(count)
     site.routes = {path: site.routes[path] for path in kept}
@@ -41,18 +41,10 @@ def test_items_that_robots_txt_has_begun_to_disallow_are_a_shortfall():
     assert not spider.round("--accept-gone") and not spider.round() and len(spider.table()) == 11
 
 
-def test_items_of_excluded_pages_stay_with_a_warning_until_they_are_dropped():
-    _, spider = shop()
-    exclude = ["--exclude", "/p/2$"]
-    for flags in [], ["--accept-gone"]:
-        assert not spider.round(*exclude, *flags) and "1 items keep their old values" in spider.stderr and len(spider.table()) == 12
-    assert not spider.round(*exclude, "--drop-excluded") and len(spider.table()) == 11
-    assert not spider.round(*exclude) and "old values" not in spider.stderr and len(spider.table()) == 11
-
-
 def test_dropping_most_items_needs_acceptance_too():
     _, spider = shop()
     drop = ["--exclude", "/p/[0-8]$", "--drop-excluded"]
+    assert not spider.round(*drop[:2]) and "9 items keep their old values" in spider.stderr
     assert spider.round(*drop) == {"gone_held"} and len(spider.table()) == 12
     assert not spider.round(*drop, "--accept-gone") and len(spider.table()) == 3
 

@@ -6,8 +6,8 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from kit import NOT_FOUND, Child, Gate, Site, html
-from render.harness import LOCAL
+from kit import NOT_FOUND, Child, Gate, Response, Site, contains, html, links
+from render.harness import LOCAL, Crawl
 from results.harness import ShopCluster
 from tables.harness import HITS, PAGED, Spider, hits, listing
 
@@ -61,15 +61,15 @@ def test_a_resumed_crawl_blames_only_the_rules_without_any_result(edit):
 
 
 @pytest.mark.parametrize(
-    ("options", "total", "this_run", "items"), [([], 21, "18 pages", 18), (["--refresh"], 24, "18 new, 3 unchanged", 20)]
+    ("options", "total", "this_run", "items"), [([], 21, "this run: 18 pages (18 ok), 0 failed", 18), (["--refresh"], 24, "changes: 18 new, 3 unchanged", 20)]
 )
 def test_the_summary_of_a_later_run_says_which_counts_are_partial(options, total, this_run, items):
     spider = Spider(shop().url(), LIST, HITS, options=["--per-host", 1])
     assert "this run:" not in spider.start("--max-pages", 3).finish().stdout
 
     later = spider.start("--max-pages", 50, *options).finish().stdout
-    assert f"{total} pages ({total} ok)" in later and f"{items} items from {items} pages" in later, later
-    assert f"this run: {this_run} (the totals above count all runs; the errors, links and items below count only this one)" in later, later
+    assert f"all runs: {total} pages ({total} ok)" in later and f"{items} items from {items} pages" in later, later
+    assert this_run in later, later
 
 
 def test_a_node_does_not_blame_a_rule_whose_pages_others_have_fetched():
@@ -130,3 +130,14 @@ def test_a_job_warns_of_a_forked_listing_whose_items_are_behind_links():
     cluster = crash_in_a_listing(True, listed, UNKEYED)
     assert not cluster.json("job", "wait", "shop")["shortfalls"]
     assert "if its links differ in every response, rule `product` has duplicate" in cluster.nodes[0].stderr
+
+
+def test_the_summary_tells_failures_and_losses_from_what_never_was():
+    site = Site({"/": html(links("/a", "/b", "/never", "/private")), "/a": html("a"), "/b": html("b")})
+    site.routes["/robots.txt"] = Response("User-agent: *\nDisallow: /private")
+    crawl = Crawl(site.url(), "--refresh")
+    contains(crawl.start().finish().stdout, "4 pages (3 ok), 1 failed", "changes: 3 new\n", "left out on purpose: robots 1")
+
+    del site.routes["/a"]
+    later = crawl.start("--exclude", "/b$").finish().stdout
+    contains(later, "this run: 3 pages (1 ok), 2 failed", "changes: 1 unchanged, 1 gone\n", "errors: status_404 2\n", "excluded 1")

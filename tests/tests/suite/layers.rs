@@ -1,4 +1,4 @@
-//! No module of the crawl or of the server imports from a layer above its own.
+//! No module of these crates imports from a layer above its own, so they have no cycles.
 
 use std::path::{Path, PathBuf};
 
@@ -8,6 +8,9 @@ use regex::Regex;
 const CRAWL: &str = "politeness model frontier middleware config credentials seeds schedule status observe links \
     stages stages::s1_plan stages::s2_send stages::s3_judge stages::s4_render stages::s5_extract stages::s6_compare \
     stages::s7_commit reconcile crawl compat";
+const RESULTS: &str = "fault record state stored lines items retention";
+const RECRAWL: &str =
+    "contents pass stock reach walk listings drift copy census absences item guard fate review";
 const SERVER: &str = "keys rpc health jobs results supervisor timetable snapshot scaling startup observe api";
 
 fn height(layers: &str, path: &str) -> Option<usize> {
@@ -61,10 +64,11 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
 #[test]
 fn no_module_imports_upwards() {
     let mut faults = Vec::new();
-    for (dir, layers) in [("../node/crawl/src", CRAWL), ("../node/server/src", SERVER)] {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(dir);
+    for (dir, layers) in [("crawl", CRAWL), ("server", SERVER), ("results", RESULTS), ("recrawl", RECRAWL)] {
+        let dir = format!("../node/{dir}/src");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(&dir);
         let files = sources(&root);
-        assert!(files.len() > 50);
+        assert!(files.len() > 10);
         for file in files {
             let name = file.strip_prefix(&root).unwrap().to_str().unwrap();
             if name == "lib.rs" || name.ends_with("tests.rs") {

@@ -313,6 +313,48 @@ pub fn work<'a>(
     Box::pin(work_on(frontier, dirs, attached, config, limits, requester, watch, clock, stop))
 }
 
+fn scheduler_for(
+    config: &CrawlConfig,
+    limits: SchedulerLimits,
+    frontier: &Frontier,
+    stages: &Stages,
+) -> HostScheduler {
+    let run = &config.run;
+    let mut scheduler = HostScheduler::new(limits);
+    scheduler.set_rejection_rules(run.breaker);
+    scheduler.set_identity(stages.requester.identity);
+    if let Some(node) = frontier.node() {
+        scheduler.set_node(node);
+    }
+    if stages.links.actions.is_some() {
+        scheduler.set_login(vec![run.follow_actions.clone(), run.safe_links.clone()]);
+    }
+    scheduler.set_retry_delay(run.retry_delay_ms);
+    if config.network.transport.address_limit.is_some() {
+        scheduler.limit.allow_growth(MAX_CONCURRENCY as usize);
+    }
+
+    // A budget for the whole crawl is spread over all hosts, not spent on the first ones.
+    if run.max_pages.is_none() && run.max_bytes.is_none() {
+        scheduler.prefer_warm_hosts();
+    }
+    if run.max_pages.is_some() {
+        scheduler.release_dead_hosts();
+    }
+
+    // Leased URLs can take a crawl past a byte budget, and use up a page budget ahead of better ones.
+    if [run.max_bytes, run.max_bytes_per_host, run.max_pages, run.max_pages_per_host] == [None; 4] {
+        scheduler.enable_prefetch();
+    }
+    if matches!(frontier, Frontier::Embedded(_)) {
+        scheduler.set_run(stages.consumer.epoch);
+    }
+    if run.politeness_by != PolitenessBy::Host {
+        scheduler.enable_groups();
+    }
+    scheduler
+}
+
 #[expect(clippy::too_many_arguments, reason = "those of `work`")]
 async fn work_on(
     frontier: &Frontier,
@@ -332,11 +374,13 @@ async fn work_on(
     let exclusions = (!config.job.exclude.is_empty())
         .then(|| Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude))
         .transpose()?;
+
     let extractor = Arc::new(Extractor::open(config, frontier, dirs, watch.clone(), clock).await?);
     let version = extractor.current();
     let today = extractor.day_of_current_round().await?;
     let roots = version.iter().flat_map(|version| start::roots(&version.rules, today)).collect::<Vec<_>>();
     let seeds = [&config.job.seeds[..], &roots].concat();
+
     let mut requester = requester.with_seeds(&seeds, &attached.spec.seeds).for_job(&dirs.job);
     if let Some(hosts) = frontier.shared_hosts() {
         requester.share_robots(hosts, &config.network);
@@ -350,6 +394,7 @@ async fn work_on(
         retries: config.retry_failed,
     };
     requester.attempts = Attempts::new(clock, Some(store));
+
     let mut attached = attached;
     attached.spec.seeds.extend(roots);
     let scope_seeds = attached.spec.seeds.clone();
@@ -370,7 +415,7 @@ async fn work_on(
         if !embedded || watch.counters().units > 0 {
             watch.stats.set_partial();
         }
-        let (identity, has_rounds) = (requester.identity, rules.has_rounds);
+        let has_rounds = rules.has_rounds;
         let reporter = Reporter { watch: watch.clone(), job: dirs.job.clone(), clock };
         let run = &config.run;
         let announce = |path: &std::path::Path| watch.notify(format!("reading {}", path.display()));
@@ -378,6 +423,7 @@ async fn work_on(
             .replays
             .then(|| tokio::task::block_in_place(|| Replay::open(&config.job.out, &announce)))
             .transpose()?;
+
         let stages = Arc::new(Stages {
             stores_images: config.job.assets || config.render.images,
             replay,
@@ -415,6 +461,7 @@ async fn work_on(
             causes: Causes::new(),
         });
         let frontier = frontier.clone();
+
         let awaited_version = match has_rounds {
             true => (version.is_some() && !rules.is_reconciled).then_some(command::reconcile::SINCE),
             false => Some(command::rounds::SINCE),
@@ -434,6 +481,7 @@ async fn work_on(
                 out: config.job.out.clone(),
             }),
         });
+
         let links = rules.clone();
         let sites_frontier = frontier.clone();
         let targets = Targets {
@@ -446,40 +494,11 @@ async fn work_on(
         };
         let depth = RESULTS_PER_REQUEST * config.run.concurrency as usize;
         let finisher = Finisher::new(targets, spool, depth);
-        let mut scheduler = HostScheduler::new(limits);
-        scheduler.set_rejection_rules(config.run.breaker);
-        scheduler.set_identity(identity);
-        if let Some(node) = frontier.node() {
-            scheduler.set_node(node);
-        }
-        if links.actions.is_some() {
-            scheduler.set_login(vec![run.follow_actions.clone(), run.safe_links.clone()]);
-        }
-        scheduler.set_retry_delay(run.retry_delay_ms);
-        let address_limit = config.network.transport.address_limit.clone();
-        if address_limit.is_some() {
-            scheduler.limit.allow_growth(MAX_CONCURRENCY as usize);
-        }
-        // A budget for the whole crawl is spread over all hosts, not spent on the first ones.
-        if run.max_pages.is_none() && run.max_bytes.is_none() {
-            scheduler.prefer_warm_hosts();
-        }
-        if run.max_pages.is_some() {
-            scheduler.release_dead_hosts();
-        }
-        // Leased URLs can take a crawl past a byte budget, and use up a page budget ahead of better ones.
-        if [run.max_bytes, run.max_bytes_per_host, run.max_pages, run.max_pages_per_host] == [None; 4] {
-            scheduler.enable_prefetch();
-        }
-        if embedded {
-            scheduler.set_run(consumer.epoch);
-        }
+        let mut scheduler = scheduler_for(config, limits, &frontier, &stages);
         if let Some(exclusions) = exclusions {
             scheduler.set_exclusions(exclusions);
         }
-        if config.run.politeness_by != PolitenessBy::Host {
-            scheduler.enable_groups();
-        }
+
         // The node starts the job again, and then enables its rounds and their reconciliation.
         let restart = async |frontier: Frontier| {
             if let Some(version) = awaited_version {
@@ -489,9 +508,10 @@ async fn work_on(
             std::future::pending::<Infallible>().await
         };
         let (restart, stop) = (restart(frontier.clone()), stop.clone());
+
         let driver = Driver {
             scheduler,
-            address_limit,
+            address_limit: config.network.transport.address_limit.clone(),
             stages,
             preflight,
             frontier,
@@ -514,6 +534,7 @@ async fn work_on(
         extractor.report(end.as_ref().is_ok_and(|end| *end != End::Stopped));
         end
     };
+
     // Even after a failure, deliver the accepted records and close the files.
     let delivered = supervisor.close(end.as_ref().ok().copied(), &stop).await;
     match end {

@@ -6,6 +6,7 @@ use dolomedes_items::Digests;
 use dolomedes_netproto::fetch::Conditional;
 use dolomedes_options::ChangeBy;
 use dolomedes_raft::command::{rounds::Schedule, shortfalls::Shortfall};
+use dolomedes_results::record::Change;
 use dolomedes_sink::record::{Capture, PageRecord};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -122,30 +123,6 @@ pub(crate) enum Found {
     Body(Box<Body>),
     /// A 304.
     NotModified,
-}
-
-/// The `change` of a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
-    New,
-    Changed,
-    Unchanged,
-    Gone,
-}
-
-impl Change {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::New => "new",
-            Self::Changed => "changed",
-            Self::Unchanged => "unchanged",
-            Self::Gone => "gone",
-        }
-    }
-
-    fn if_differs(differs: bool) -> Self {
-        if differs { Self::Changed } else { Self::Unchanged }
-    }
 }
 
 /// Identifies a redirect's target regardless of session parameters.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dolomedes_recrawl::RuleRound;
 use serde::{Deserialize, Serialize};
 
 use crate::frontier::Frontier;
@@ -15,12 +16,6 @@ pub(super) struct Round {
     pub round: u64,
     pub at_ms: u64,
     pub rules: BTreeMap<String, RuleRound>,
-}
-
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct RuleRound {
-    pub items: u64,
-    pub filled: BTreeMap<String, u64>,
 }
 
 /// The name of a job's checkpoint.

@@ -1,18 +1,9 @@
 //! [Reconciliation](dolomedes_raft::command::reconcile): at the end of a pass, decides which items are gone, repairs keys that the
-//! wrong page has won, and looks for drift. This file decides when, `pass` does the I/O, and the other files are cores.
+//! wrong page has won, and looks for drift. This file decides when, `pass` does the I/O, and [`dolomedes_recrawl`] decides what.
 
-mod census;
-mod drift;
-mod fate;
-mod guard;
 pub(crate) mod history;
-mod listings;
 mod pass;
-mod reach;
 pub(crate) mod tables;
-#[cfg(test)]
-mod tests;
-mod walk;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 

@@ -67,8 +67,7 @@ impl Activity {
             duration_ms: page.timings.total,
         };
         let mut state = self.state();
-        state.history.at(at_ms).pages +=
-            u64::from(UrlOutcome::parse(&page.outcome) == Some(UrlOutcome::Fetched));
+        state.history.at(at_ms).pages += u64::from(page.outcome == UrlOutcome::Fetched.as_str());
         push(&mut state.pages, recent);
         let item_due = state.items.len() < ROWS
             || state.items.front().is_some_and(|newest| at_ms >= newest.at_ms + ITEM_SPACING_MS);

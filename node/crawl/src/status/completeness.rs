@@ -4,7 +4,7 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_raft::command::shortfalls::{Account, NOT_FOLLOWED, NOT_OFFERED, Shortfall, Total};
 use serde::Serialize;
 
-use crate::model::shortfall::Kind;
+use crate::model::shortfall::{Kind, needs_round};
 pub use crate::model::shortfall::{NOTHING_REACHED, SINK_REJECTED};
 
 /// Kinds that the text form lists.
@@ -119,13 +119,18 @@ pub fn text_with(list: &v1::ShortfallList, omissions: &Omissions, retry: &str, r
         }
         let next = match retryable {
             true => format!("; then run {retry}"),
-            false if url.is_empty() => String::new(),
+            false if url.is_empty() || !needs_round(kind) => String::new(),
             false => format!("; then run {refresh}"),
         };
         text += &format!("\n    {remedy}{next}");
     }
     if list.shortfalls.len() > MAX_SHOWN {
         text += "\n  --json lists the other kinds";
+    }
+    for v1::Shortfall { kind, url, cause, remedy, .. } in
+        omissions.not_followed.iter().chain(&omissions.not_offered)
+    {
+        text += &format!("\n  {kind}: {cause}\n    such as on {url}\n    {remedy}");
     }
     text
 }

@@ -11,10 +11,26 @@ use std::{
 
 use dolomedes_document::trap::{LargestPattern, PatternUsage, Usage};
 use dolomedes_items::Health;
-use dolomedes_sink::record::SkipCounts;
+use dolomedes_sink::record::{Change, SkipCounts};
+use serde::Serialize;
 
 /// Patterns of traps or actions counted one by one; further ones are summed up as `other`.
 const MAX_PATTERNS: usize = 1_000;
+
+/// The URLs of one run, each counted once by how it ended and, in a recrawl, once by how it has changed.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct RunCounts {
+    /// Responses other than redirects.
+    pub pages: u64,
+    /// Those without an error.
+    pub ok: u64,
+    /// The URLs that were wanted, but got an error status or no usable response.
+    pub failed: u64,
+    /// Those that robots.txt, `--exclude`, `--purpose` or the rules for actions have left out, by their `error`.
+    pub left_out: BTreeMap<String, u64>,
+    /// As the `change` of the records, but `gone` counts only a page that had content until now.
+    pub changes: BTreeMap<Change, u64>,
+}
 
 /// Counts since the start of this process.
 #[derive(Debug, Default)]
@@ -50,6 +66,7 @@ pub struct Stats {
     actions: Mutex<BTreeMap<String, u64>>,
     skips: Mutex<SkipCounts>,
     changes: Mutex<BTreeMap<&'static str, u64>>,
+    run: Mutex<RunCounts>,
     rule_health: Mutex<Health>,
     usage: Mutex<Usage>,
     shells: AtomicU64,
@@ -143,14 +160,28 @@ impl Stats {
         self.rule_health().set_partial();
     }
 
-    /// The pages of this run, if they are only a part of the job.
+    /// Whether these counts cover only a part of the job.
     #[doc(hidden)]
-    pub fn partial_pages(&self) -> Option<u64> {
-        self.is_partial.load(Relaxed).then(|| self.pages.load(Relaxed))
+    pub fn is_partial(&self) -> bool {
+        self.is_partial.load(Relaxed)
     }
 
-    pub(crate) fn count_change(&self, change: &'static str) {
-        *self.changes.lock().unwrap_or_else(PoisonError::into_inner).entry(change).or_default() += 1;
+    pub(crate) fn count_change(&self, change: Option<Change>, has_lost_content: bool) {
+        let name = change.map_or("unknown", Change::as_str);
+        *self.changes.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default() += 1;
+        if let Some(change) = change.filter(|change| *change != Change::Gone || has_lost_content) {
+            *self.run().changes.entry(change).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn run(&self) -> MutexGuard<'_, RunCounts> {
+        self.run.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The URLs of this run.
+    #[doc(hidden)]
+    pub fn this_run(&self) -> RunCounts {
+        RunCounts { pages: Self::get(&self.pages), ok: Self::get(&self.ok), ..self.run().clone() }
     }
 
     /// The records of a recrawl by their `change`; `unknown` counts those without one.

@@ -9,7 +9,10 @@ use dolomedes_rules::RuleCounts;
 use dolomedes_sink::record::SkipCounts;
 use serde::Serialize;
 
-use super::completeness::{self, NOTHING_REACHED};
+use super::{
+    completeness::{self, NOTHING_REACHED},
+    stats::RunCounts,
+};
 
 /// Why a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -87,9 +90,11 @@ pub struct FullSummary<'a> {
     /// The released keys.
     #[serde(flatten)]
     pub summary: &'a Summary,
-    /// The pages of this run, if the totals also count earlier runs.
+    /// The URLs of this run.
+    pub this_run: RunCounts,
+    /// Whether the totals also count earlier runs.
     #[serde(skip)]
-    pub resumed_pages: Option<u64>,
+    pub is_resumed: bool,
     /// The links that this run skipped.
     pub skips: SkipCounts,
     /// The links and requests that it skipped as actions, by URL pattern.
@@ -128,7 +133,8 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let full = FullSummary {
             summary: self,
-            resumed_pages: None,
+            this_run: RunCounts::default(),
+            is_resumed: false,
             skips: SkipCounts::new(),
             actions: BTreeMap::new(),
             shells: 0,
@@ -143,6 +149,37 @@ impl fmt::Display for Summary {
 }
 
 impl FullSummary<'_> {
+    /// Each line counts either this run or all of them.
+    fn write_totals(&self, f: &mut fmt::Formatter<'_>, given_up: u64) -> fmt::Result {
+        let Summary { pages, ok, failed, redirects, bytes, urls, queued, seconds, pages_per_second, .. } =
+            self.summary;
+        let run = &self.this_run;
+        let speed = format!("{seconds:.1} s, {pages_per_second:.1} pages/s");
+        if self.is_resumed {
+            writeln!(f, "  all runs: {pages} pages ({ok} ok), {redirects} redirects, {bytes} bytes")?;
+            writeln!(f, "  {urls} URLs known, {queued} queued, {given_up} given up")?;
+            writeln!(f, "  this run: {} pages ({} ok), {} failed; {speed}", run.pages, run.ok, run.failed)?;
+        } else {
+            let failed = failed.saturating_sub(run.left_out.values().sum());
+            writeln!(f, "  {pages} pages ({ok} ok), {failed} failed, {redirects} redirects, {bytes} bytes")?;
+            writeln!(f, "  {urls} URLs known, {queued} queued, {given_up} given up; {speed}")?;
+        }
+
+        let changes = run.changes.iter().map(|(change, count)| format!("{count} {}", change.as_str()));
+        let errors = self.summary.errors.iter().filter(|(kind, _)| !run.left_out.contains_key(*kind));
+        let counted = |(kind, count): (&String, &u64)| format!("{kind} {count}");
+        for (label, parts) in [
+            ("changes", Vec::from_iter(changes)),
+            ("errors", errors.map(counted).collect()),
+            ("left out on purpose", run.left_out.iter().map(counted).collect()),
+        ] {
+            if !parts.is_empty() {
+                writeln!(f, "  {label}: {}", parts.join(", "))?;
+            }
+        }
+        Ok(())
+    }
+
     fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { summary, ref skips, ref actions, shells, over_host_budget, ref low_yield, .. } = *self;
         let given_up = summary.dead.saturating_sub(over_host_budget);
@@ -161,31 +198,8 @@ impl FullSummary<'_> {
             (End::Stopped, _) => "stopped; run the same command to resume",
         };
         writeln!(f, "{head}")?;
-        writeln!(
-            f,
-            "  {} pages ({} ok), {} failed, {} redirects, {} bytes",
-            summary.pages, summary.ok, summary.failed, summary.redirects, summary.bytes
-        )?;
-        writeln!(
-            f,
-            "  {} URLs known, {} queued, {} given up; {:.1} s, {:.1} pages/s",
-            summary.urls, summary.queued, given_up, summary.seconds, summary.pages_per_second
-        )?;
+        self.write_totals(f, given_up)?;
 
-        let scope = "the totals above count all runs; the errors, links and items below count only this one";
-        if !summary.changes.is_empty() {
-            let changes: Vec<String> =
-                summary.changes.iter().map(|(change, count)| format!("{count} {change}")).collect();
-            writeln!(f, "  this run: {} ({scope})", changes.join(", "))?;
-        } else if let Some(pages) = self.resumed_pages {
-            writeln!(f, "  this run: {pages} pages ({scope})")?;
-        }
-
-        if !summary.errors.is_empty() {
-            let errors: Vec<String> =
-                summary.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
-            writeln!(f, "  errors: {}", errors.join(", "))?;
-        }
         if !skips.is_empty() {
             let skips: Vec<String> =
                 skips.iter().map(|(reason, count)| format!("{} {count}", reason.as_str())).collect();

@@ -1,7 +1,6 @@
 //! Compares the tables of the sinks with a job's current items, and repairs them.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, btree_map::Entry},
     fs::File,
     time::Duration,
@@ -9,18 +8,16 @@ use std::{
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use serde::Deserialize;
+use dolomedes_results::{CurrentItems, Item, Lines};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    CurrentItems,
-    current::Position,
     pipeline::batch::Stream,
     settings::spec::Spec,
     table::{Schema, Source, Table},
 };
 
-const BLOCK_BYTES: usize = 8 << 20;
+const BLOCK_BYTES: u64 = 8 << 20;
 const ATTEMPTS: u64 = 3;
 
 /// All item lines of a job, with those that say `gone`.
@@ -75,13 +72,11 @@ pub(super) struct Block {
     pub gone: Vec<(String, Bytes)>,
 }
 
-#[derive(Deserialize)]
-struct Head<'a> {
-    id: &'a str,
-    #[serde(borrow)]
-    rule: Cow<'a, str>,
-    rules_version: &'a str,
-    change: Option<&'a str>,
+/// How far the lines have been read.
+#[derive(Default)]
+pub(super) struct Position {
+    place: u64,
+    number: u64,
 }
 
 impl Truth<'_> {
@@ -91,37 +86,47 @@ impl Truth<'_> {
         position: &mut Position,
         is_wanted: impl Fn(&str) -> bool,
     ) -> anyhow::Result<Option<Block>> {
-        let lines = self.items.next_lines(position, BLOCK_BYTES)?;
         let gone = memchr::memmem::Finder::new(br#""change":"gone""#);
         let mut block = Block::default();
         let mut tables = BTreeMap::new();
-        for (line, is_current) in
-            lines.iter().filter(|(line, is_current)| *is_current || gone.find(line).is_some())
+        let mut reader = self.items.lines.from(position.place);
+        let first = position.number;
+        while reader.place() < position.place + BLOCK_BYTES
+            && let Some(line) = reader.next_line()?
         {
-            let Head { id, rule, rules_version, change } = serde_json::from_slice(line)?;
-            if !is_wanted(id) {
+            let is_current = self.items.has(position.number);
+            position.number += 1;
+            if !is_current && gone.find(line.text).is_none() {
                 continue;
             }
+            let item = Item::parse(line.text)?;
+            if !is_wanted(&item.id) {
+                continue;
+            }
+
+            let line = Bytes::copy_from_slice(line.text);
             if !is_current {
-                block.gone.extend((change == Some("gone")).then(|| (rule.into_owned(), line.clone())));
+                block.gone.extend(item.is_gone().then(|| (item.rule.into_owned(), line)));
                 continue;
             }
-            let table = match tables.entry((rule.clone(), rules_version)) {
+            let Item { id, rule, rules_version, .. } = &item;
+            let table = match tables.entry((rule.to_string(), rules_version.to_string())) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    let fields = self.stream.catalog.load(rules_version)?.remove(&*rule);
+                    let fields = self.stream.catalog.load(rules_version)?.remove(&**rule);
                     new.insert(fields.map(|fields| {
-                        Table::new(Schema::items(&rule, rules_version, &fields).current(), &self.stream.job)
+                        Table::new(Schema::items(rule, rules_version, &fields).current(), &self.stream.job)
                     }))
                 }
             };
             match table {
-                Some(table) => table.push(Source { key: [0; 3], line: line.clone() })?,
-                None => block.untyped.push(id.to_owned()),
+                Some(table) => table.push(Source { key: [0; 3], line })?,
+                None => block.untyped.push(id.to_string()),
             }
         }
         block.tables = tables.into_values().flatten().collect();
-        Ok((!lines.is_empty()).then_some(block))
+        position.place = reader.place();
+        Ok((position.number > first).then_some(block))
     }
 }
 
@@ -154,7 +159,7 @@ impl Healer {
         delivered_ms: u64,
         settled_ms: u64,
     ) -> anyhow::Result<Vec<Repairs>> {
-        let items = &CurrentItems::read(lines.files, &mut |_| {})?;
+        let items = &CurrentItems::read(Lines::of(lines.files)?, &mut |_| {})?;
         let mut all = Vec::new();
         for (spec, stream) in &self.sinks {
             let truth = Truth {

@@ -9,7 +9,7 @@
 
 pub mod bench;
 mod checksums;
-mod current;
+mod export;
 mod files;
 pub mod heal;
 mod kinds;
@@ -26,7 +26,7 @@ mod warc;
 use std::path::PathBuf;
 
 pub use checksums::{Checksums, committed_files};
-pub use current::CurrentItems;
+pub use export::{Export, Format, Rows};
 pub use files::added::save_added_rows;
 pub use files::append::files_below;
 pub use files::committed::CommittedOffsets;
@@ -35,7 +35,7 @@ pub use files::downloads::Downloads;
 pub use files::lines::{GoneLines, Lines, LinesFile};
 pub use files::pages::JsonLines;
 pub use files::skip_log::SkipLog;
-pub use kinds::{csv::CsvEncoder, postgres::variables::apply_variables};
+pub use kinds::postgres::variables::apply_variables;
 pub use outputs::{Origin, Outputs};
 pub use ownership::ledger::{Ledger, LedgerEntry, Stamp};
 pub use ownership::owner::OutDir;
@@ -47,7 +47,7 @@ pub use settings::remote::{RemoteSink, SinkPattern};
 pub use settings::spec::{SinkConfig, SinkSettings};
 pub use table::catalog::Catalog;
 pub use table::columns::ColumnTypes;
-pub use table::file::{TableFormat, table_file};
+pub use table::file::table_file;
 pub use warc::head::{request_head, response_head};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use anyhow::Context as _;
 use dolomedes_document::scan::rewrite;
+use dolomedes_recrawl::copy::Guard;
+use dolomedes_results::Observation;
 use dolomedes_sink::{record::FILES_DIR, sink::files_below};
 use serde::Serialize;
 use url::Url;
@@ -80,17 +82,10 @@ pub fn update(
     progress: Progress<'_>,
 ) -> anyhow::Result<Update> {
     let (pages, owners) = choose(index, folder)?;
-    // An outage may answer 404 or redirect for a whole site, or for a part of it.
-    let missing = pages
-        .iter()
-        .filter(|(entry, _)| {
-            entry.is_gone() || !matches!(entry.status, Some(301 | 308)) && entry.redirect_to.is_some()
-        })
-        .count();
-    let is_sound =
-        index.entries.values().any(|entry| entry.is_seed && entry.is_live()) && 2 * missing <= pages.len();
-    let mut copier = Copier { index, is_sound, folder, owners, linked: HashSet::new() };
-    let mut update = Update { is_outage: !is_sound && missing > 0, ..Update::default() };
+    let has_live_seed = index.entries.values().any(|entry| entry.is_seed && entry.is_live());
+    let guard = Guard::new(has_live_seed, pages.iter().map(|(entry, _)| entry.observation));
+    let mut copier = Copier { index, is_sound: guard.is_sound(), folder, owners, linked: HashSet::new() };
+    let mut update = Update { is_outage: guard.is_outage(), ..Update::default() };
     let mut contents = String::new();
     let mut gone = Vec::new();
     for (entry, body) in pages {
@@ -106,7 +101,7 @@ pub fn update(
 
     let may_remove = is_complete
         && !index.entries.values().any(|entry| entry.is_doubtful)
-        && is_sound
+        && guard.is_sound()
         && folder.form != Form::Files;
     for (entry, body, path) in gone {
         if may_remove
@@ -243,7 +238,7 @@ impl<'a> Copier<'a> {
             .chain(&body.url)
             .last()
             .filter(|it| it.is_live() && self.path(it).is_some() && self.path(it) != self.path(entry));
-        matches!(entry.status, Some(301 | 308))
+        entry.observation == Observation::Moved
             && target.and_then(|it| it.body.as_ref()).is_some_and(|it| it.title == body.title)
     }
 
@@ -257,7 +252,7 @@ impl<'a> Copier<'a> {
                 self.linked.insert(&entry.url);
             }
             // Any other redirect may lead to a login or to the notice of an outage.
-            if !self.is_sound && !matches!(entry.status, Some(301 | 308)) {
+            if !self.is_sound && entry.observation != Observation::Moved {
                 break;
             }
         }

@@ -1,19 +1,19 @@
 //! `crawl --save`: the result as one file.
 
-use crate::cli::table::check_not_input;
 use std::path::PathBuf;
 
 use anyhow::anyhow;
 use dolomedes_crawl::config::CrawlConfig;
 use dolomedes_items::RuleVersion;
-use dolomedes_sink::sink::CurrentItems;
+use dolomedes_results::CurrentItems;
+use dolomedes_sink::sink::{Export, Format, Rows};
 use dolomedes_telemetry::notice;
 
 use super::running::Ended;
 use crate::cli::{
     Exit, Usage, items,
     progress::counter,
-    table::{Format, Rows, Table},
+    table::{self, check_not_input},
 };
 
 pub(super) struct Save {
@@ -26,7 +26,7 @@ impl Save {
     pub(super) fn new(path: PathBuf, config: &CrawlConfig) -> anyhow::Result<Self> {
         let rules = config.extract.rules.clone().map(RuleVersion::parse).transpose()?;
         check_not_input(&path, [&config.seed_file, &config.extract.rules_file])?;
-        let format = Format::for_items(&path, rules.as_ref())?;
+        let format = table::format_of(&path, rules.as_ref())?;
         if let Some(dir) = std::path::absolute(&path)?.parent()
             && !dir.is_dir()
             && dir != config.job.out
@@ -49,7 +49,8 @@ impl Save {
             dolomedes_report::pages::each(out, |cells| rows.push("pages", cells))?;
             (rows.finish()?, "pages")
         };
-        Table { rules: self.rules.as_ref(), ..Table::new(self.format) }.write(&items, Some(&self.path))?;
+        let export = Export { is_bare: self.rules.is_none(), ..Export::new(&items, self.rules.as_ref()) };
+        table::write(&export, self.format, Some(&self.path))?;
         notice!("{} {noun} in {shown}", items.count());
         Ok(())
     }

@@ -2,8 +2,7 @@
 
 use std::{
     collections::HashSet,
-    fs::File,
-    io::{self, BufRead as _, BufReader, Seek as _, Write as _},
+    io::{self, Write as _},
     path::PathBuf,
     sync::mpsc,
     time::Duration,
@@ -11,8 +10,11 @@ use std::{
 
 use anyhow::anyhow;
 use dolomedes_options::CrawlOptions;
-use dolomedes_sink::record::SKIPPED_FILE;
-use serde::{Deserialize, Serialize};
+use dolomedes_results::{
+    Lines, PAGES_FILE, page_key,
+    record::{SKIPPED_FILE, SkipReason, SkippedLink},
+};
+use serde::Serialize;
 
 use super::{ATTEMPTS_HELP, COOLDOWN_HELP, Flags, counted};
 use crate::cli::{Exit, crawl::running::Run, table::unless_closed};
@@ -43,18 +45,11 @@ pub(in crate::cli) struct MapArgs {
     options: CrawlOptions,
 }
 
-/// A record, or a skipped link.
-#[derive(Serialize, Deserialize)]
-struct Line {
+#[derive(Serialize)]
+struct Entry {
     url: String,
     title: Option<String>,
     content_type: Option<String>,
-    #[serde(skip_serializing)]
-    outcome: Option<String>,
-    #[serde(skip_serializing)]
-    error: Option<String>,
-    #[serde(skip_serializing)]
-    reason: Option<String>,
 }
 
 struct Printer {
@@ -68,20 +63,29 @@ struct Printer {
 impl Printer {
     fn print_new_lines(&mut self) -> anyhow::Result<()> {
         for (path, offset) in self.files.iter_mut().filter(|(path, _)| path.exists()) {
-            let mut file = BufReader::new(File::open(path)?);
-            let mut bytes = Vec::new();
-            file.seek(io::SeekFrom::Start(*offset))?;
-            while file.read_until(b'\n', &mut bytes)? > 0 && bytes.ends_with(b"\n") {
-                *offset += bytes.len() as u64;
-                let line: Line = serde_json::from_slice(&std::mem::take(&mut bytes))?;
-                self.disallowed += u64::from(line.error.as_deref() == Some("robots"));
-                let is_page = line.outcome.as_deref() == Some("fetched") && line.error.is_none()
-                    || line.reason.as_deref() == Some("depth");
-                if is_page && self.printed.insert(xxhash_rust::xxh3::xxh3_128(line.url.as_bytes())) {
-                    let text = if self.is_json { serde_json::to_string(&line)? } else { line.url };
+            let lines = Lines::open(path)?;
+            let mut reader = lines.from(*offset);
+            while let Some(line) = reader.next_line()? {
+                let (is_page, entry) = if path.ends_with(SKIPPED_FILE) {
+                    let link: SkippedLink<'static> = serde_json::from_slice(line.text)?;
+                    (
+                        link.reason == SkipReason::Depth,
+                        Entry { url: link.url.into(), title: None, content_type: None },
+                    )
+                } else {
+                    let record = line.record()?;
+                    self.disallowed += u64::from(record.error.as_deref() == Some("robots"));
+                    (
+                        record.is_fetched(),
+                        Entry { url: record.url, title: record.title, content_type: record.content_type },
+                    )
+                };
+                if is_page && self.printed.insert(page_key(&entry.url)) {
+                    let text = if self.is_json { serde_json::to_string(&entry)? } else { entry.url };
                     writeln!(io::stdout(), "{text}")?;
                 }
             }
+            *offset = reader.place();
         }
         Ok(())
     }
@@ -95,7 +99,7 @@ pub(in crate::cli) fn run(MapArgs { quick, strict, options }: MapArgs) -> anyhow
     }
     let dir = super::temporary_directory()?;
     let config = super::site_crawl(options, dir.path())?;
-    let files = ["pages.jsonl", SKIPPED_FILE].map(|name| (config.job.out.join(name), 0));
+    let files = [PAGES_FILE, SKIPPED_FILE].map(|name| (config.job.out.join(name), 0));
     let mut printer = Printer { files, printed: HashSet::new(), disallowed: 0, is_json: config.output.json };
 
     let rules = super::canonical_rules(&config);

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fs::File,
-    io::{BufRead as _, BufReader, Write as _},
+    io::Write as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -14,8 +14,8 @@ use clap::Args;
 use dolomedes_crawl::config::resolve;
 use dolomedes_items::{Input, RuleVersion, on_pool};
 use dolomedes_options::{NetworkOptions, redact, units};
+use dolomedes_results::Lines;
 use dolomedes_rules::{Request, Sample, bound::Bound};
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use url::Url;
 
@@ -53,49 +53,37 @@ pub(super) struct RepairArgs {
     render: RenderArgs,
 }
 
-#[derive(Deserialize)]
-struct Line {
-    id: String,
-    url: String,
-    rule: String,
-    fetched_at: String,
-    data: Option<Map<String, Value>>,
-    #[serde(default)]
-    errors: Vec<Value>,
-}
-
-impl Line {
-    fn quality(&self) -> (usize, bool) {
-        let is_filled = |value: &&Value| !value.is_null() && *value != "" && *value != &json!([]);
-        (self.data.iter().flat_map(Map::values).filter(is_filled).count(), self.errors.is_empty())
-    }
+/// The fields of an item, and how good they are: by their number of values, and then by having no errors.
+struct Version {
+    data: Map<String, Value>,
+    quality: (usize, bool),
 }
 
 /// By rule and URL, the items by their ids.
-type Known = BTreeMap<String, HashMap<String, BTreeMap<String, Line>>>;
+type Known = BTreeMap<String, HashMap<String, BTreeMap<String, Version>>>;
 
 /// Of each item, the latest version among those with the most values.
 fn last_good(path: &Path, args: &RepairArgs, version: &RuleVersion) -> anyhow::Result<Known> {
     let mut known = Known::new();
-    for (number, line) in (1..).zip(BufReader::new(File::open(path)?).lines()) {
-        let line = line?;
-        let line = line.trim_start_matches('\u{feff}').trim();
-        if line.is_empty() {
+    let lines = Lines::open(path)?;
+    let mut reader = lines.from(0);
+    while let Some(line) = reader.next_line()? {
+        let item = line.item()?;
+        let data: Map<String, Value> = item.fields()?;
+        let is_filled = |value: &&Value| !value.is_null() && *value != "" && *value != &json!([]);
+        let quality = (data.values().filter(is_filled).count(), item.errors.is_empty());
+        let is_late = args.before.as_deref().is_some_and(|before| item.fetched_at >= before);
+        if is_late || quality.0 == 0 || version.profile(&item.rule).is_none() {
             continue;
         }
-        let line: Line =
-            serde_json::from_str(line).with_context(|| format!("line {number} is not an item"))?;
-        let is_late = args.before.as_ref().is_some_and(|before| line.fetched_at >= *before);
-        if is_late || line.quality().0 == 0 || version.profile(&line.rule).is_none() {
+
+        let pages = known.entry(item.rule.into()).or_default();
+        if pages.len() >= args.pages.into() && !pages.contains_key(&*item.url) {
             continue;
         }
-        let pages = known.entry(line.rule.clone()).or_default();
-        if pages.len() >= args.pages.into() && !pages.contains_key(&line.url) {
-            continue;
-        }
-        let items = pages.entry(line.url.clone()).or_default();
-        if items.get(&line.id).map_or(items.len() < MAX_ITEMS, |old| old.quality() <= line.quality()) {
-            items.insert(line.id.clone(), line);
+        let items = pages.entry(item.url.into()).or_default();
+        if items.get(&*item.id).map_or(items.len() < MAX_ITEMS, |old| old.quality <= quality) {
+            items.insert(item.id.into(), Version { data, quality });
         }
     }
     ensure!(
@@ -124,11 +112,9 @@ async fn fetch(known: Known, args: &RepairArgs, version: &Arc<RuleVersion>) -> a
             eprintln!("fetch {count}/{} {}", urls.len(), redact::url_and_query(url.as_str()));
             let request = Request { rules: vec![rule.clone()], ..Request::default() };
             match pages.fetch(url, request, Some(&pages)).await.map(with_warnings) {
-                Ok(input) => fetched.push((
-                    rule.clone(),
-                    input,
-                    items.into_values().filter_map(|it| it.data).collect(),
-                )),
+                Ok(input) => {
+                    fetched.push((rule.clone(), input, items.into_values().map(|it| it.data).collect()))
+                }
                 Err(error) => eprintln!("warning: {error:#}"),
             }
         }

@@ -10,6 +10,7 @@ use dolomedes_netproto::{
     wire::v1::{self, JobState, checkpoints_client::CheckpointsClient},
 };
 use dolomedes_options::{JobOptions, redact, versions};
+use dolomedes_results::{Record, record::UrlOutcome};
 use dolomedes_server::jobs::{PREFIX, rules::Checkpoints as _};
 use http::{HeaderMap, StatusCode, header};
 use schemars::JsonSchema;
@@ -18,7 +19,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     Call, ask,
-    document::{Formats, Record, STILL_CHECKS_TLS},
+    document::{Formats, STILL_CHECKS_TLS},
     error::{Body, Error, Name},
     flags::Dialect,
     options::{Options, take_crawl},
@@ -197,20 +198,29 @@ pub(super) async fn errors(call: Call, Name(id): Name) -> Result<Json<Failures>,
         let v1::ReadResultsReply { lines, has_more, problems, .. } =
             call.results(&id, v1::ResultKind::Pages, &cursor).await?;
         cursor = lines.last().map_or(cursor, |line| line.cursor.clone());
-        for Record {
-            url, outcome, error, trace_id, fetched_at, notes, links, redirect_to, shortfalls, ..
-        } in compute(move || records(&lines)).await??
-        {
-            let unfollowed = redirect_to.filter(|_| outcome == "redirected" && links.followed == 0);
+        for record in compute(move || records(&lines)).await?? {
+            let Record {
+                url,
+                outcome,
+                error,
+                trace_id,
+                fetched_at,
+                notes,
+                links,
+                redirect_to,
+                shortfalls,
+                ..
+            } = record;
+            let unfollowed = redirect_to.filter(|_| outcome == UrlOutcome::Redirected && links.followed == 0);
             match error.or(unfollowed.map(|target| format!("redirects to {target}"))) {
                 Some(_) if !listed.insert(url.clone()) => {}
-                Some(code) if code == "robots" => blocked.push(String::from(url)),
+                Some(code) if code == "robots" => blocked.push(url),
                 Some(code) => {
                     let mut error = [code].into_iter().chain(notes).collect::<Vec<_>>().join(": ");
-                    if skips_tls && shortfalls.iter().any(|it| it["kind"] == FailureKind::Tls.as_str()) {
+                    if skips_tls && shortfalls.iter().any(|it| it.kind == FailureKind::Tls.as_str()) {
                         error += &format!("; {STILL_CHECKS_TLS}");
                     }
-                    errors.push(Failure { id: trace_id, timestamp: fetched_at, url: url.into(), error });
+                    errors.push(Failure { id: trace_id, timestamp: fetched_at, url, error });
                 }
                 None => {}
             }

@@ -6,6 +6,10 @@ use data_encoding::BASE64;
 use dolomedes_crawl::crawl::{Diagnostics, Outline, SinglePage};
 use dolomedes_document::scan::ContentType;
 use dolomedes_items::Input;
+use dolomedes_results::{
+    Record,
+    record::{Change, UrlOutcome},
+};
 use dolomedes_rules::{Content, ContentFormat, CssSelector};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -108,63 +112,16 @@ pub(super) struct Metadata {
     pub items: Option<Vec<Box<RawValue>>>,
 }
 
-/// The keys of a record in pages.jsonl that the API reads.
-#[derive(Deserialize)]
-pub(super) struct Record {
-    #[serde(deserialize_with = "url")]
-    pub url: Url,
-    pub outcome: String,
-    pub error: Option<String>,
-    pub trace_id: String,
-    pub fetched_at: String,
-    pub notes: Vec<String>,
-    pub links: dolomedes_sink::record::LinkCounts,
-    pub redirect_to: Option<String>,
-    pub requested_url: Option<String>,
-    pub hops: u32,
-    #[serde(default)]
-    pub shortfalls: Vec<Value>,
-    /// Set from the second round on.
-    pub change: Option<String>,
-    referrer: Option<String>,
-    status: Option<u16>,
-    title: Option<String>,
-    lang: Option<String>,
-    content_type: Option<String>,
-    /// Set for HTML.
-    charset: Option<String>,
-    #[serde(default)]
-    metadata: Value,
-    content: Option<String>,
-}
-
-impl Record {
-    pub(super) fn parse(line: &[u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(line)
-    }
-
-    pub(super) fn is_disallowed_seed(&self) -> bool {
-        self.referrer.is_none() && self.error.as_deref() == Some("robots")
-    }
-
-    /// Whether a job with these formats shows it as a document.
-    pub(super) fn is_document(&self, formats: &Formats) -> bool {
-        if formats.hides_start && self.referrer.is_none() || self.change.as_deref() == Some("unchanged") {
+impl Formats {
+    /// Whether a job with these formats shows the record as a document.
+    pub(super) fn show(&self, record: &Record) -> bool {
+        if (self.hides_start && record.referrer.is_none()) || record.change == Some(Change::Unchanged) {
             return false;
         }
-        match &self.error {
-            None => self.outcome == "fetched",
-            Some(code) => {
-                formats.dialect == Dialect::Firecrawl
-                    && self.outcome == "fetched"
-                    && code.starts_with("status_")
-            }
-        }
+        let is_error_page = record.outcome == UrlOutcome::Fetched
+            && record.error.as_ref().is_some_and(|code| code.starts_with("status_"));
+        record.is_fetched() || (is_error_page && self.dialect == Dialect::Firecrawl)
     }
-}
-
-fn url<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Url, D::Error> {
-    String::deserialize(input)?.parse().map_err(serde::de::Error::custom)
 }
 
 /// The `warning` of a reply.
@@ -195,6 +152,9 @@ impl Document {
 
     pub(super) fn of_record(record: Record, formats: &Formats) -> Self {
         let mut document = Self::default();
+        let Ok(url) = Url::parse(&record.url) else {
+            return Self { warning: Some("the record of this page is damaged".to_owned()), ..document };
+        };
         let mut diagnostics = Diagnostics::default();
         match record.content {
             None if record.error.is_some() => {
@@ -207,7 +167,7 @@ impl Document {
             Some(text) => {
                 let media_type = if record.charset.is_some() { "text/html" } else { "text/plain" };
                 let content_type = ContentType::parse(&format!("{media_type}; charset=utf-8"));
-                let mut page = SinglePage::stored(Input::new(record.url.clone(), content_type, text.into()));
+                let mut page = SinglePage::stored(Input::new(url.clone(), content_type, text.into()));
                 document.convert(&mut page, formats, false);
                 // The record has the notes on the links, and the job may have followed a refresh.
                 diagnostics = std::mem::take(&mut page.diagnostics);
@@ -215,10 +175,11 @@ impl Document {
             }
         }
 
-        document.describe(&record.url, record.status, record.title, record.lang, &record.metadata);
-        document.metadata.source_url = record.requested_url.unwrap_or(record.url.into());
+        let metadata = record.metadata.and_then(|it| serde_json::from_str(it.get()).ok());
+        document.describe(&url, record.status, record.title, record.lang, &metadata.unwrap_or_default());
+        document.metadata.source_url = record.requested_url.unwrap_or(record.url);
         document.set("contentType", record.content_type);
-        document.set("change", record.change);
+        document.set("change", record.change.map(Change::as_str));
         let notes = record.notes.iter().chain(&formats.warnings).map(String::as_str);
         document.warning = warning(notes.chain(diagnostics.texts()));
         document

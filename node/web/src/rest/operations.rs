@@ -83,7 +83,7 @@ pub(super) fn all() -> Vec<Operation> {
         operation!(get "/v1/jobs/{name}/pages" => results::pages, "Stream the records", query::<results::Streaming>(), lines),
         operation!(get "/v1/jobs/{name}/items" => results::items, "Stream the items", query::<results::Streaming>(), lines),
         operation!(get "/v1/jobs/{name}/download" => results::download, "Download records or items", query::<results::Download>(), files),
-        operation!(get "/v1/jobs/{name}/current" => results::current::download, "Download the current items", query::<results::current::Wanted>(), files),
+        operation!(get "/v1/jobs/{name}/current" => results::current::download, "Download the current items or pages", query::<results::current::Wanted>(), files),
     ];
     for version in ["/v2", "/v1"] {
         let at = |path: &str| format!("{version}{path}");

@@ -14,6 +14,7 @@ use axum::{
 use dolomedes_crawl::status::completeness::Omissions;
 use dolomedes_netproto::wire::v1::{self, JobState};
 use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_results::Record;
 use http::{StatusCode, Uri};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ use tokio::time::Instant;
 
 use super::{
     Call, RETRY_DELAY,
-    document::{Document, Formats, Record},
+    document::{Document, Formats},
     error::{Error, Name, Query},
     flags::Dialect,
     jobs::Described,
@@ -87,7 +88,7 @@ pub(super) struct Progress {
 pub(super) fn records(lines: &[v1::ResultLine]) -> Result<Vec<Record>, Error> {
     let unreadable =
         |error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("a record is unreadable: {error}"));
-    lines.iter().map(|line| Record::parse(&line.json).map_err(unreadable)).collect()
+    lines.iter().map(|line| serde_json::from_slice::<Record>(&line.json).map_err(unreadable)).collect()
 }
 
 /// Whether a job that has ended got no page at all, or only error pages.
@@ -104,7 +105,7 @@ struct Redirects(HashMap<String, Vec<(String, bool)>>);
 impl Redirects {
     /// The URLs that were asked for and have ended at this record.
     fn sources(&self, record: &Record) -> Vec<String> {
-        let own = record.requested_url.clone().unwrap_or_else(|| record.url.to_string());
+        let own = record.requested_url.clone().unwrap_or_else(|| record.url.clone());
         let mut sources = Vec::from_iter((record.hops == 0).then(|| own.clone()));
         let mut known = vec![record.url.as_str()];
         let mut at = 0;
@@ -134,7 +135,7 @@ impl Call {
             });
             for record in records(&reply.lines)? {
                 let Some(target) = record.redirect_to else { continue };
-                redirects.0.entry(target).or_default().push((record.url.into(), record.hops > 0));
+                redirects.0.entry(target).or_default().push((record.url, record.hops > 0));
             }
             if !reply.has_more || redirects.0.len() > MAX_REDIRECTS {
                 return Ok(redirects);
@@ -172,7 +173,7 @@ impl Call {
             bytes += lines.iter().map(|line| line.json.len()).sum::<usize>();
             let mut records = compute(move || records(&lines)).await??;
             for record in &records {
-                let warning = if record.is_disallowed_seed() {
+                let warning = if record.referrer.is_none() && record.error.as_deref() == Some("robots") {
                     "robots.txt disallows a start URL; see `robotsBlocked` among the errors"
                 } else if record.change.is_some() {
                     "the job has run again, so a page has a further document, with `metadata.change`, if it has changed"
@@ -181,7 +182,7 @@ impl Call {
                 };
                 warnings.insert(warning);
             }
-            records.retain(|record| record.is_document(formats));
+            records.retain(|record| formats.show(record));
             let has_aliases = formats.is_batch && counts.done > counts.pages && !records.is_empty();
             if formats.dialect == Dialect::Firecrawl
                 && redirects.is_none()

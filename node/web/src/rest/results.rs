@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{ReadResultsReply, ResultKind, ResultLine};
-use dolomedes_sink::sink::{TableFormat, table_file};
+use dolomedes_results::Item;
+use dolomedes_sink::sink::{self, table_file};
 use http::header;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -32,6 +33,12 @@ enum Kind {
     Items,
 }
 
+impl From<Kind> for ResultKind {
+    fn from(kind: Kind) -> Self {
+        if kind == Kind::Items { Self::Items } else { Self::Pages }
+    }
+}
+
 #[derive(Clone, Copy, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Format {
@@ -42,12 +49,12 @@ enum Format {
 }
 
 impl Format {
-    /// The table format, if any, the media type and the extension.
-    fn describe(self) -> (Option<TableFormat>, &'static str, &'static str) {
+    /// The format as the writers name it, the media type and the extension.
+    fn describe(self) -> (sink::Format, &'static str, &'static str) {
         match self {
-            Format::Jsonl => (None, "application/x-ndjson", "jsonl"),
-            Format::Csv => (Some(TableFormat::Csv), "text/csv; charset=utf-8", "csv"),
-            Format::Parquet => (Some(TableFormat::Parquet), "application/vnd.apache.parquet", "parquet"),
+            Format::Jsonl => (sink::Format::Jsonl, "application/x-ndjson", "jsonl"),
+            Format::Csv => (sink::Format::Csv, "text/csv; charset=utf-8", "csv"),
+            Format::Parquet => (sink::Format::Parquet, "application/vnd.apache.parquet", "parquet"),
         }
     }
 }
@@ -150,8 +157,7 @@ impl Call {
         filter: &Filter,
         cursor: &mut String,
     ) -> Result<ReadResultsReply, Error> {
-        let kind = if filter.kind == Kind::Items { ResultKind::Items } else { ResultKind::Pages };
-        let mut reply = self.results(name, kind, cursor).await?;
+        let mut reply = self.results(name, filter.kind.into(), cursor).await?;
         reply.lines.last().inspect(|line| cursor.clone_from(&line.cursor));
         if filter.is_empty() {
             return Ok(reply);
@@ -265,21 +271,18 @@ pub(super) async fn download(
         if kind == Kind::Items { "items" } else { "pages" }
     );
     let body = match (table, kind) {
-        (None, _) => lines.iter().flat_map(|line| [&line[..], b"\n"]).collect::<Vec<_>>().concat(),
-        (Some(format), Kind::Pages) => compute(move || table_file(&name, lines, None, format)).await??,
-        (Some(format), Kind::Items) => {
+        (sink::Format::Jsonl, _) => {
+            lines.iter().flat_map(|line| [&line[..], b"\n"]).collect::<Vec<_>>().concat()
+        }
+        (format, Kind::Pages) => compute(move || table_file(&name, lines, None, format)).await??,
+        (format, Kind::Items) => {
             let (_, versions) = call.rules(call.job(&name).await?).await?;
             let build = move || {
-                #[derive(Deserialize)]
-                struct Origin {
-                    rule: String,
-                    rules_version: String,
-                }
                 let (mut rules, mut used) = (BTreeSet::new(), BTreeSet::new());
                 for line in &lines {
-                    let Origin { rule, rules_version } = serde_json::from_slice(line)?;
-                    rules.insert(rule);
-                    used.insert(rules_version);
+                    let item = Item::parse(line)?;
+                    rules.insert(item.rule.into_owned());
+                    used.insert(item.rules_version.into_owned());
                 }
                 anyhow::ensure!(
                     rules.len() < 2,

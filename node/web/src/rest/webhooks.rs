@@ -12,6 +12,7 @@ use dolomedes_raft::{
     command::{Command, QueueState, Reply},
     machine::read::State,
 };
+use dolomedes_results::Record;
 use dolomedes_server::jobs::{
     PREFIX as JOB_PREFIX,
     rules::Checkpoints as _,
@@ -25,7 +26,7 @@ use serde_json::{Map, Value, json};
 use super::{
     Call, ask,
     crawls::{checkpoint, hashed_uuid},
-    document::{Document, Formats, Record},
+    document::{Document, Formats},
     error::Error,
     flags::Dialect,
     options::Options,
@@ -294,8 +295,8 @@ impl Sender {
                 if started.elapsed() > PAGE_TIME {
                     break;
                 }
-                let record = Record::parse(&json)?;
-                if record.is_document(&formats) {
+                let record = serde_json::from_slice::<Record>(&json)?;
+                if formats.show(&record) {
                     let detail = format!("{} {}", record.trace_id, record.fetched_at);
                     let formats = formats.clone();
                     let document = compute(move || Document::of_record(record, &formats)).await?;

@@ -1,19 +1,13 @@
 //! What the files of a crawl say about one URL. They are read from start to end, and may be growing.
 
-use std::{
-    fs::File,
-    io::{self, BufRead as _, BufReader, Seek as _, SeekFrom},
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use dolomedes_results::{Lines, PAGES_FILE, Record};
 use dolomedes_sink::{part::split_kept, record::SkippedLink, sink::SkipLog};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::links::actions;
-
-pub(super) const RECORDS: &str = "pages.jsonl";
 
 /// The lines about one URL.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -29,7 +23,7 @@ pub struct Evidence {
 impl Evidence {
     /// Searches one node's files of a job for the canonical `url`. `sinks` is the directory of committed offsets.
     pub fn search(sinks: &Path, out: &Path, url: &str) -> anyhow::Result<Self> {
-        Self::search_files(sinks, &[(out.join(RECORDS), 0)], url)
+        Self::search_files(sinks, &[(out.join(PAGES_FILE), 0)], url)
     }
 
     /// The same for the records in these files, each from an offset.
@@ -65,11 +59,8 @@ impl Evidence {
     }
 
     fn add_record(&mut self, record: Value) {
-        if self
-            .record
-            .as_ref()
-            .is_none_or(|last| last["fetched_at"].as_str() <= record["fetched_at"].as_str())
-        {
+        let rank = |record: &Value| Record::deserialize(record).ok().map(|record| record.event(0).rank);
+        if self.record.as_ref().is_none_or(|last| rank(last) <= rank(&record)) {
             self.record = Some(record);
         }
     }
@@ -90,21 +81,18 @@ fn each_line(
 ) -> anyhow::Result<()> {
     let mut prefix = format!(r#"{{"url":{}"#, Value::from(start));
     prefix.pop();
-    let mut read = || -> io::Result<()> {
-        let (mut file, mut line) = (BufReader::with_capacity(1 << 20, File::open(path)?), Vec::new());
-        file.seek(SeekFrom::Start(offset))?;
-        while file.read_until(b'\n', &mut line)? > 0 {
-            let (_, json) = split_kept(&line);
-            let next = json.strip_prefix(prefix.as_bytes()).and_then(|rest| rest.first());
-            if next.is_some_and(|next| *next == b'"' || or_then.as_bytes().contains(next)) {
-                visit(json);
-            }
-            line.clear();
-        }
-        Ok(())
-    };
-    match read() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result.with_context(|| format!("cannot read `{}`", path.display())),
+    if !path.try_exists()? {
+        return Ok(());
     }
+
+    let lines = Lines::open(path)?;
+    let mut reader = lines.from(offset);
+    while let Some(line) = reader.next_line()? {
+        let (_, json) = split_kept(line.text);
+        let next = json.strip_prefix(prefix.as_bytes()).and_then(|rest| rest.first());
+        if next.is_some_and(|next| *next == b'"' || or_then.as_bytes().contains(next)) {
+            visit(json);
+        }
+    }
+    Ok(())
 }

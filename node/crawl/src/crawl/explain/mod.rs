@@ -38,7 +38,7 @@ pub fn in_data_dir(data_dir: &Path, out: Option<&Path>, url: &Url) -> anyhow::Re
     let (facts, stored_out) = (1..ATTEMPTS).find_map(|_| read().ok()).map_or_else(read, Ok)?;
     let out = out.unwrap_or(&stored_out);
     let mut evidence = Evidence::search(&data_dir.join("sinks"), out, facts.url.as_str())?;
-    if !out.join(evidence::RECORDS).exists() {
+    if !out.join(dolomedes_results::PAGES_FILE).exists() {
         evidence
             .gaps
             .push(format!("`{}` has no records; if the output was moved, pass --out", out.display()));

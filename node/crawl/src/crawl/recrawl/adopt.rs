@@ -98,7 +98,7 @@ fn adopted(rules: &LinkRules, record: PageRecord, version: &Version) -> Option<A
     let url =
         canonical::parse(&record.url, &rules.canonical).ok().filter(|url| url.as_str() == record.url)?;
     let mut task = Task { referrer: record.referrer, ..Task::page(record.url, record.depth) };
-    if UrlOutcome::parse(&record.outcome) == Some(UrlOutcome::Sitemap) {
+    if record.outcome == UrlOutcome::Sitemap.as_str() {
         task.kind = TaskKind::Sitemap { nesting: 0 };
     }
     let dependent = record.hops > 0 || !task.is_seed() && rules.own_root(&url).is_some();

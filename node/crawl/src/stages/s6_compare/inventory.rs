@@ -183,9 +183,7 @@ impl Found {
         contents.links.sort_unstable();
         contents.links.dedup();
         contents.target = links.leads_to.filter(|_| draft.page.redirect_to.is_some()).map(short);
-        if coverage != Coverage::Whole || contents.listing.is_some() {
-            contents.url.clone_from(&task.url);
-        }
+        contents.url.clone_from(&task.url);
         if contents.encoded_len() > MAX_BYTES {
             contents.lacks_ids = true;
             contents.unkeyed.clear();

@@ -20,7 +20,7 @@ use dolomedes_raft::{
     },
     machine::limits::PAYLOAD_BYTES,
 };
-use dolomedes_sink::record::{Capture, Exchange, LargeBody, PageRecord, UrlOutcome};
+use dolomedes_sink::record::{Capture, Change, Exchange, LargeBody, PageRecord, UrlOutcome};
 use prost::Message as _;
 
 use self::{ends::Ends, reading::Reading};
@@ -30,7 +30,7 @@ use crate::{
     model::{
         contents::short,
         error_code::ErrorCode,
-        memory::{Body, Change, Found, redirect_key},
+        memory::{Body, Found, redirect_key},
         shortfall::Kind,
         task::TaskKind,
     },
@@ -190,6 +190,7 @@ impl Comparer {
         }
         let has_content = matches!(found, Some(Found::Body(_) | Found::NotModified));
         let mut has_new_memory = found.is_some() || memory.was_start;
+        let had_body = memory.body.is_some();
         let mut change = None;
         // The first temporary redirect in place of a page or a permanent one may be an outage, so its old target is kept.
         let was_stable = if memory.redirect.is_some() { memory.has_moved } else { memory.body.is_some() };
@@ -245,7 +246,7 @@ impl Comparer {
                 draft.diagnostics.note(CAUSE);
             }
         }
-        self.mark(plan, change, draft);
+        self.mark(plan, change, had_body && memory.body.is_none(), draft);
         if listing.has_dependents && !self.links.is_reconciled && self.only_changes && plan.round() > 0 {
             let text = "items of requests with carried values or a body are not marked `gone` when no page makes the request any more";
             self.reporter.warn("recrawls", text.to_owned());
@@ -253,7 +254,7 @@ impl Comparer {
         // Other URLs are revisited only as often as the redirect, sitemap or listing that leads to them.
         let leads_on = links.leads_to.is_some()
             || listing.makes_requests
-            || UrlOutcome::parse(&draft.page.outcome) == Some(UrlOutcome::Sitemap);
+            || draft.page.outcome == UrlOutcome::Sitemap.as_str();
         let visit = Visit {
             fingerprint: plan.identity.into(),
             memory: has_new_memory.then(|| memory.encode_to_vec().into()),
@@ -300,14 +301,14 @@ impl Comparer {
         }
     }
 
-    fn mark(&self, plan: &Plan<'_>, change: Option<Change>, draft: &mut Draft) {
+    fn mark(&self, plan: &Plan<'_>, change: Option<Change>, has_lost_content: bool, draft: &mut Draft) {
         if !self.is_recrawl(plan) {
             return;
         }
         if !(change == Some(Change::New) && plan.revisit.has_no_history()) {
-            draft.optional.change = change.map(Change::as_str);
+            draft.optional.change = change;
         }
-        self.reporter.stats().count_change(draft.optional.change.unwrap_or("unknown"));
+        self.reporter.stats().count_change(draft.optional.change, has_lost_content);
     }
 
     /// The URL's next visit under `--every`, in a cluster that cannot have rounds yet.

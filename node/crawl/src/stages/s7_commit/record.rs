@@ -130,8 +130,11 @@ impl Recorder {
         draft.page.notes = draft.diagnostics.notes();
         self.report(plan, end, draft);
         // The end of a redirect is no failure.
-        let class =
-            if end == End::Retired { Class::Redirect } else { end.outcome().class(end.error().is_some()) };
+        let class = if end == End::Retired {
+            Class::Redirect
+        } else {
+            Class::of(end.outcome(), end.error().is_some())
+        };
         if let Frontier::Cluster(shared) = &self.frontier {
             draft.optional.node = Some(shared.node.number());
             draft.optional.zone = shared.zone.to_string();

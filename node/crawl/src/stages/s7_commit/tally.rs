@@ -33,8 +33,13 @@ impl Tally {
         match self.end {
             End::Retired | End::Answered(_, None) => {}
             End::Answered(UrlOutcome::Sitemap, Some(_)) => stats.error("sitemap_unavailable"),
-            End::Answered(_, Some(code)) | End::GivenUp(_, code) | End::Refused(code) => {
-                stats.error(&code.text())
+            End::Answered(_, Some(code)) | End::GivenUp(_, code) => {
+                stats.error(&code.text());
+                stats.run().failed += 1;
+            }
+            End::Refused(code) => {
+                stats.error(&code.text());
+                *stats.run().left_out.entry(code.text().into()).or_default() += 1;
             }
         }
         match self.end {

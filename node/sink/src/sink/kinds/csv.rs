@@ -45,7 +45,7 @@ struct CsvFiles {
 
 /// Writes tables as CSV.
 #[derive(Debug, Default)]
-pub struct CsvEncoder {
+pub(in crate::sink) struct CsvEncoder {
     /// Whether cells stay as they are, although a spreadsheet may take them for formulas.
     pub is_exact: bool,
     /// How many cells have got an apostrophe, or were cut.

@@ -1,11 +1,11 @@
 //! A range of spool records, decoded for one sink.
 
-use std::{borrow::Cow, collections::BTreeMap, ops::RangeInclusive, path::PathBuf};
+use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf};
 
 use bytes::Bytes;
+use dolomedes_results::Item;
 use dolomedes_storage::spool::{SpoolEntry, SpoolReader};
 use memchr::memmem::Finder;
-use serde::Deserialize;
 
 use super::destination::Columns;
 use crate::record::{Attachment, Capture, Envelope, Extras, Rendering, StoredFile};
@@ -117,15 +117,6 @@ impl Batch {
     }
 }
 
-/// The keys of an item that select its table.
-#[derive(Deserialize)]
-struct Origin<'a> {
-    #[serde(borrow)]
-    rule: Cow<'a, str>,
-    rules_version: &'a str,
-    change: Option<&'a str>,
-}
-
 struct Tables<'a> {
     stream: &'a Stream,
     columns: Columns,
@@ -169,8 +160,8 @@ impl<'a> Tables<'a> {
         let lines = record.items.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         for (line, item) in lines.map(|line| record.items.slice_ref(line)).zip(0..) {
             let source = Source { key: [self.stream.id, sequence, item], line: line.clone() };
-            let pushed = match serde_json::from_slice(&line) {
-                Ok(origin) => match self.table_of(origin)? {
+            let pushed = match Item::parse(&line) {
+                Ok(item) => match self.table_of(item)? {
                     Some(table) => table.push(source),
                     None => Err(anyhow::anyhow!("the field types of its rules version are unknown")),
                 },
@@ -181,8 +172,8 @@ impl<'a> Tables<'a> {
         Ok(())
     }
 
-    fn table_of(&mut self, origin: Origin<'_>) -> anyhow::Result<Option<&mut Table>> {
-        let key = (origin.rule.into_owned(), origin.rules_version.to_owned(), origin.change.is_some());
+    fn table_of(&mut self, item: Item<'_>) -> anyhow::Result<Option<&mut Table>> {
+        let key = (item.rule.into_owned(), item.rules_version.into_owned(), item.change.is_some());
         if let Some(&position) = self.positions.get(&key) {
             return Ok(self.items.get_mut(position));
         }

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use dolomedes_options::Keep;
-use serde::Deserialize;
-
-use super::unix_ms;
+use dolomedes_results::Record;
 
 /// What to keep.
 #[derive(Clone, Copy)]
@@ -25,15 +23,9 @@ pub(super) struct Rounds(BTreeMap<u64, (u64, u64)>);
 impl Rounds {
     /// Takes a line of pages.jsonl.
     pub(super) fn add(&mut self, line: &[u8]) -> anyhow::Result<()> {
-        #[derive(Deserialize)]
-        struct Record<'a> {
-            fetched_at: &'a str,
-            /// The first has no number.
-            round: Option<u64>,
-        }
-
-        let record: Record<'_> = serde_json::from_slice(line)?;
-        let time = unix_ms(record.fetched_at)?;
+        let record: Record = serde_json::from_slice(line)?;
+        let time = record.time_ms();
+        // The first round has no number.
         let (start, end) = self.0.entry(record.round.unwrap_or(1)).or_insert((time, time));
         *start = time.min(*start);
         *end = time.max(*end);

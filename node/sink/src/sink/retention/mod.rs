@@ -3,7 +3,6 @@
 
 mod archive;
 mod cutoff;
-mod history;
 mod plan;
 mod rewrite;
 
@@ -12,12 +11,10 @@ use std::{io::Write as _, path::Path};
 use anyhow::Context as _;
 
 pub(super) use self::rewrite::recover;
+use dolomedes_results::retention::{Access, History};
+
 pub use self::{cutoff::Policy, plan::Plan};
-use self::{
-    cutoff::Rounds,
-    history::{Access, History},
-    rewrite::Log,
-};
+use self::{cutoff::Rounds, rewrite::Log};
 use super::{
     CommittedOffsets, LinesFile, OutDir, SinkSettings, files::pages, ownership::owner, settings::check,
 };

@@ -4,8 +4,9 @@ use std::{fs::File, io::Write as _, os::unix::fs::FileExt as _, path::Path};
 
 use anyhow::ensure;
 use dolomedes_netproto::wire::v1::PartHead;
+use dolomedes_results::Item;
 
-use super::{Access, History, Policy, Rounds, history::is_gone, unix_ms};
+use super::{Access, History, Policy, Rounds, unix_ms};
 use crate::{
     part::{
         Base, Block, Disk, Reader,
@@ -66,7 +67,7 @@ impl Plan {
             let mut firsts = Vec::new();
             for &file in files {
                 for (index, part) in parts.iter_mut().enumerate() {
-                    firsts.extend((index == own).then_some(history.len()));
+                    firsts.extend((index == own).then_some(history.count()));
                     let access = |end| {
                         if index != own || end > plan.base.floor(file) {
                             Access::Fixed
@@ -136,7 +137,7 @@ impl Plan {
                     // Above the old floor, a `gone` line is removed only in favour of a later one.
                     if let Some(index) = index_of(file)
                         && end <= old_floor
-                        && is_gone(line)?
+                        && Item::parse(line)?.is_gone()
                     {
                         self.base.gone_ends[index] = end.max(self.base.gone_ends[index]);
                     }

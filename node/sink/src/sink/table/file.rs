@@ -6,26 +6,17 @@ use dolomedes_rules::{FieldType, ValueType};
 
 use super::{KEY, Schema, Source, Table};
 use crate::sink::{
-    ColumnTypes,
+    ColumnTypes, Format,
     kinds::{csv, parquet},
 };
 
-/// The format of a table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TableFormat {
-    /// As `--sink csv`.
-    Csv,
-    /// As `--sink parquet`.
-    Parquet,
-}
-
 /// The table of records, or of the items of `rule`. Its fields are those of all `versions`, newest first; one that has
-/// changed its type is text.
+/// changed its type is text. It is CSV unless `format` is Parquet.
 pub fn table_file(
     job: &str,
     lines: Vec<Bytes>,
     rule: Option<(&str, &[RuleVersion])>,
-    format: TableFormat,
+    format: Format,
 ) -> anyhow::Result<Vec<u8>> {
     // Quotes within a string are escaped, so these can only be keys.
     let any_has = |key: &[u8]| lines.iter().any(|line| memchr::memmem::find(line, key).is_some());
@@ -40,11 +31,11 @@ pub fn table_file(
     // They locate a line in a node's spool, which these lines have left.
     schema.columns.retain(|column| !KEY.contains(&column.name.as_str()));
     schema.key = &[];
-    let mut table = Table::new(if format == TableFormat::Csv { schema.untyped() } else { schema }, job);
+    let mut table = Table::new(if format == Format::Parquet { schema } else { schema.untyped() }, job);
     lines.into_iter().try_for_each(|line| table.push(Source { key: [0; 3], line }))?;
     match format {
-        TableFormat::Csv => csv::CsvEncoder::default().encode(&table, true),
-        TableFormat::Parquet => parquet::encode_as(&table, ColumnTypes::default()),
+        Format::Parquet => parquet::encode_as(&table, ColumnTypes::default()),
+        _ => csv::CsvEncoder::default().encode(&table, true),
     }
 }
 
@@ -75,7 +66,7 @@ mod tests {
             fields("r", &versions).into_iter().map(|it| (it.name, it.value, it.list)).collect();
         assert_eq!(types, [("a".into(), ValueType::Text, false), ("b".into(), ValueType::Text, false)]);
         let lines = vec![r#"{"data":{"a":["x"],"b":"=1"}}"#.into(), r#"{"data":{"a":2}}"#.into()];
-        let csv = table_file("j", lines, Some(("r", &versions)), TableFormat::Csv).unwrap();
+        let csv = table_file("j", lines, Some(("r", &versions)), Format::Csv).unwrap();
         let rows: Vec<Vec<String>> = ::csv::Reader::from_reader(&csv[..])
             .records()
             .map(|row| row.unwrap().iter().take(2).map(String::from).collect())

@@ -1,9 +1,9 @@
 //! What `scrape` makes of its pages, and where that goes.
 
-use crate::cli::table::check_not_input;
 use std::{
     collections::HashSet,
-    io::{self, IsTerminal as _, Seek as _, Write as _},
+    fs::File,
+    io::{self, BufWriter, IsTerminal as _, Seek as _, Write as _},
     path::PathBuf,
     sync::Arc,
 };
@@ -12,14 +12,16 @@ use anyhow::{Context as _, anyhow};
 use clap::ValueEnum;
 use dolomedes_crawl::crawl::SinglePage;
 use dolomedes_items::{RuleVersion, on_pool};
+use dolomedes_results::{CurrentItems, Lines};
 use dolomedes_rules::{Content, ContentFormat, Extract, tables};
+use dolomedes_sink::sink::{Export, Format, Rows};
 use serde_json::{Value, json};
 
 use super::ScrapeArgs;
 use crate::cli::{
     Usage,
     presets::counted,
-    table::{Format, Rows, Table, replace},
+    table::{self, check_not_input, replace},
 };
 
 const INTERNAL: &str = "extraction failed with an internal error; please report this page";
@@ -51,6 +53,8 @@ pub(super) struct Output {
     has_many_pages: bool,
     /// What is written at the end. Text for standard output does not wait here.
     rows: Rows,
+    /// Item lines, or the text of pages.
+    text: BufWriter<File>,
     keys: HashSet<u128>,
 }
 
@@ -64,7 +68,7 @@ impl Output {
         if let Some(path) = &path {
             check_not_input(path, [&args.options.seeds, &args.options.job.rules])?;
         }
-        let of_file = path.as_deref().map(|path| Format::for_items(path, rules.as_deref())).transpose();
+        let of_file = path.as_deref().map(|path| table::format_of(path, rules.as_deref())).transpose();
         let (wanted, format) = if let Some(rules) = rules {
             (Wanted::Items(rules), of_file?.or(Some(Format::Jsonl)))
         } else if let Some(number) = args.table {
@@ -98,6 +102,7 @@ impl Output {
             is_main: !args.whole_page,
             has_many_pages,
             rows: Rows::new()?,
+            text: BufWriter::new(tempfile::tempfile()?),
             keys: HashSet::new(),
         })
     }
@@ -112,7 +117,7 @@ impl Output {
             Wanted::Pages(format) => return self.add_page(page, format).await,
             Wanted::Items(ref rules) => {
                 let output = page.items(rules, &mut self.keys).await;
-                self.rows.file.write_all(&output.lines)?;
+                self.text.write_all(&output.lines)?;
                 if let Some(extract) = only_extract(rules).filter(|_| self.has_many_pages)
                     && output.found.extraction.counts.iter().all(|(_, counts)| counts.items == 0)
                 {
@@ -203,7 +208,7 @@ impl Output {
             Some(text) => text,
         };
         if self.path.is_some() {
-            writeln!(self.rows.file, "{text}")?;
+            writeln!(self.text, "{text}")?;
         } else if io::stdout().is_terminal() {
             // A page must not control the terminal.
             writeln!(
@@ -222,7 +227,7 @@ impl Output {
         let rules = self.rules().cloned();
         let Some(format) = self.format else {
             if let Some(path) = &self.path {
-                let mut text = self.rows.file.into_inner()?;
+                let mut text = self.text.into_inner()?;
                 text.rewind()?;
                 replace(path, |file| Ok(io::copy(&mut text, file).map(drop)?))
                     .with_context(|| format!("cannot write `{}`", path.display()))?;
@@ -230,7 +235,13 @@ impl Output {
             return Ok(true);
         };
 
-        let items = self.rows.finish()?;
+        let items = match rules {
+            Some(_) => CurrentItems::read(
+                Lines::of([("the items".to_owned(), self.text.into_inner()?)])?,
+                &mut |_| {},
+            )?,
+            None => self.rows.finish()?,
+        };
         if items.count() == 0 {
             match rules.as_deref().and_then(only_extract) {
                 Some(extract) => eprintln!(
@@ -244,7 +255,8 @@ impl Output {
             }
             return Ok(false);
         }
-        Table { rules: rules.as_deref(), ..Table::new(format) }.write(&items, self.path.as_deref())?;
+        let export = Export { is_bare: rules.is_none(), ..Export::new(&items, rules.as_deref()) };
+        table::write(&export, format, self.path.as_deref())?;
         if let Some(path) = &self.path {
             eprintln!("{} in {}", counted(items.count(), "row"), path.display());
         }

@@ -1,4 +1,4 @@
-// Works out what a job has now, and what has changed, from the records of all its rounds.
+// Reads what a job has now, as the server decides, and finds its changes in the records of all its rounds.
 //
 // A snapshot is {rows, isPartial, changes, gone, note}. A change is {record, before}, and `gone` has the last record of each
 // deleted item. Both lists start with the newest. `note` says what is left out because the job's output is too large.
@@ -19,36 +19,37 @@ async function readHistory(name, kind, signal) {
   return { records: lines.filter((line) => line.data).map((line) => line.data), isPartial };
 }
 
-export async function readItems(name, signal) {
-  // In this order, so that an item found between the two requests does not look deleted.
-  const history = await readHistory(name, "items", signal);
-  const { lines: rows, isPartial } = await readLines(jobPath(name, "/current"), MAX_BYTES, signal);
-  // A part of the history would give wrong old values.
-  const hasHistory = !history.isPartial && !isPartial;
-  const records = (hasHistory ? history.records : rows).filter(({ change }) => change !== "gone");
+/** Each change with the version before it. `latest` has the last version of each item or page. */
+function findChanges(records) {
   const [latest, changes] = [new Map(), []];
-  for (const record of records.sort(byVersion)) {
-    if (["new", "changed"].includes(record.change)) changes.push({ record, before: latest.get(record.id) });
-    latest.set(record.id, record);
-  }
-  for (const { id } of rows) latest.delete(id);
-  const gone = [...latest.values()].sort((a, b) => byTime(b, a));
-  const note = !hasHistory && "the history is too large for this page, so old values, earlier changes and gone items are left out";
-  return { rows, isPartial, changes: newestFirst(changes), gone, note };
-}
-
-export async function readPages(name, signal) {
-  const { records, isPartial } = await readHistory(name, "pages", signal);
-  const [latest, changes] = [new Map(), []];
-  for (const record of records.filter(({ outcome }) => outcome !== "sitemap").sort(byTime)) {
-    const { url, status, change } = record;
-    const before = latest.get(url);
-    if (status >= 200 && status < 300 && !record.error) latest.set(url, record);
-    else if (status === 304 && before) latest.set(url, { ...before, fetched_at: record.fetched_at });
-    else if (change === "gone" || record.redirect_to) latest.delete(url);
+  for (const record of records.filter(({ outcome }) => outcome !== "sitemap").sort(byVersion)) {
+    const { id = record.url, status = 200, change, error } = record;
+    const before = latest.get(id);
     // A missing page is `gone` at every visit, but only the first of them is a change.
     if (["new", "changed"].includes(change) || (change === "gone" && before)) changes.push({ record, before });
+    if (change === "gone") latest.delete(id);
+    else if (status < 300 && !error) latest.set(id, record);
   }
-  const note = isPartial && "the history is too large for this page, so no changes are shown; each page's record has its `change`";
-  return { rows: [...latest.values()], isPartial, changes: isPartial ? [] : newestFirst(changes), gone: [], note };
+  return { latest, changes: newestFirst(changes) };
+}
+
+/** `kind` is "items" or "pages". */
+export async function readResult(name, kind, signal) {
+  // In this order, so that an item found between the two requests does not look deleted.
+  const history = await readHistory(name, kind, signal);
+  const { lines: rows, isPartial } = await readLines(jobPath(name, `/current?kind=${kind}`), MAX_BYTES, signal);
+  // A part of the history would give wrong old values.
+  const hasHistory = !history.isPartial && !isPartial;
+  const note = !hasHistory && `the history is too large for this page, so old values, earlier changes and gone ${kind} are left out`;
+  const records = hasHistory ? history.records : [...rows];
+
+  if (kind === "pages") {
+    // A 304 has a record of its own, without a title.
+    const confirmed = new Map(records.filter(({ status }) => status === 304).sort(byTime).map((it) => [it.url, it]));
+    const dated = (row) => ({ ...row, fetched_at: [row, confirmed.get(row.url) ?? row].sort(byTime)[1].fetched_at });
+    return { rows: rows.map(dated), isPartial, changes: findChanges(records).changes, gone: [], note };
+  }
+  const { latest, changes } = findChanges(records.filter(({ change }) => change !== "gone"));
+  for (const { id } of rows) latest.delete(id);
+  return { rows, isPartial, changes, gone: [...latest.values()].sort((a, b) => byTime(b, a)), note };
 }

@@ -7,7 +7,7 @@ import { readRules } from "../run/rules.js";
 import { card, empty } from "../widgets.js";
 import { changeCards } from "./changes.js";
 import { currentCard } from "./current.js";
-import { readItems, readPages } from "./snapshot.js";
+import { readResult } from "./snapshot.js";
 import { summary } from "./summary.js";
 
 const POLL_MS = 2000;
@@ -45,7 +45,7 @@ export async function resultView({ job: { name }, refresh }) {
     reading.isActive = true;
     show();
     try {
-      snapshot = await (rules ? readItems : readPages)(name, closed.signal);
+      snapshot = await readResult(name, kind, closed.signal);
       current.show(snapshot);
       patch(changes, h("div.stack", changeCards(name, kind, snapshot)));
       reading.stamp = wanted;

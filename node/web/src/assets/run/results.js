@@ -12,6 +12,7 @@ import { jobLink } from "./route.js";
 import { readRules } from "./rules.js";
 
 const ROWS_PER_REQUEST = 50;
+const POLL_MS = 2000;
 
 const opener = (text, open) => button("open", clipped(text), { style: "link", onClick: open });
 
@@ -74,6 +75,9 @@ function resultsCard({ job: { name } }, { kind, title, noun, controls, render, p
       h("small", more ? `First ${plural(rows.length, noun)}` : plural(rows.length, noun), !more && !complete && " so far"),
       (more || !complete) && button("more", more ? "More" : "Check for more", { onClick }),
     );
+    // A job that has just started has no rows yet, and there is nothing to disturb by looking again.
+    const shown = reading;
+    if (rows.length === 0 && !complete) setTimeout(() => reading === shown && list.isConnected && onClick(), POLL_MS);
   }
 
   function search() {

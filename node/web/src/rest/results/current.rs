@@ -1,13 +1,17 @@
-//! A job's current items as one file. It is built on disk, so it has no size limit.
+//! A job's current items or pages as one file. It is built on disk, so the number of items has no limit.
 
-use std::{fs::File, io::Seek as _};
+use std::{
+    fs::File,
+    io::{Seek as _, Write as _},
+};
 
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
 use dolomedes_netproto::wire::v1::{ReadResultsRequest, ResultKind, gone_items_client::GoneItemsClient};
-use dolomedes_sink::sink::CurrentItems;
+use dolomedes_results::{CurrentItems, Lines, record::UrlOutcome};
+use dolomedes_sink::sink::Export;
 use http::header;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -20,30 +24,34 @@ use crate::rest::{
     error::{Name, Query},
 };
 
+/// The states of so many pages take about 200 MiB.
+const MAX_PAGES: u64 = 900_000;
+
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(in crate::rest) struct Wanted {
     q: String,
     error: String,
     rule: String,
+    kind: Option<Kind>,
     format: Format,
 }
 
-/// All lines of the job's items.jsonl and gone.jsonl.
-async fn gather(call: &Call, name: &str) -> Result<File, Error> {
+/// All lines of the job's pages.jsonl, or of its items.jsonl and gone.jsonl.
+async fn gather(call: &Call, name: &str, kind: ResultKind) -> Result<File, Error> {
     let mut file = BufWriter::with_capacity(
         1 << 20,
         tokio::fs::File::from(tempfile::tempfile().map_err(Error::unavailable)?),
     );
     // Deletions come first. Retention may remove an item and its deletion between the two reads, which must not bring it back.
-    for is_gone in [true, false] {
+    for is_gone in [true, false].into_iter().skip(usize::from(kind == ResultKind::Pages)) {
         let mut cursor = String::new();
         loop {
             let reply = if is_gone {
                 let request = ReadResultsRequest { name: name.to_owned(), cursor: cursor.clone(), kind: 0 };
                 ask!(call, GoneItemsClient.read_gone(request)).await?
             } else {
-                call.results(name, ResultKind::Items, &cursor).await?
+                call.results(name, kind, &cursor).await?
             };
             if reply.missing_records > 0 {
                 return Err(Error::conflict(
@@ -67,25 +75,58 @@ async fn gather(call: &Call, name: &str) -> Result<File, Error> {
     Ok(file.into_inner().into_std().await)
 }
 
+fn write_pages(lines: &Lines, filter: &Filter, file: &mut File) -> anyhow::Result<()> {
+    let mut pages = dolomedes_results::States::default();
+    let mut reader = lines.from(0);
+    while let Some(line) = reader.next_line()? {
+        let record = line.record()?;
+        if record.outcome != UrlOutcome::Sitemap {
+            pages.add(record.event(line.place));
+        }
+        anyhow::ensure!(
+            pages.iter().len() as u64 <= MAX_PAGES,
+            "the job has over {MAX_PAGES} URLs; read the stream, or use `dolomedes job export`"
+        );
+    }
+
+    let mut out = std::io::BufWriter::new(file);
+    for place in pages.places(|state| state.current()) {
+        let line = lines.text_at(place)?;
+        if filter.is_empty() || filter.accepts(&line) {
+            out.write_all(&line)?;
+            out.write_all(b"\n")?;
+        }
+    }
+    Ok(out.flush()?)
+}
+
 pub(in crate::rest) async fn download(
     call: Call,
     Name(name): Name,
-    Query(Wanted { q, error, rule, format }): Query<Wanted>,
+    Query(Wanted { q, error, rule, kind, format }): Query<Wanted>,
 ) -> Result<Response, Error> {
-    let filter = Filter::new(Kind::Items, &q, error, rule)?;
+    let filter = Filter::new(kind.unwrap_or(Kind::Items), &q, error, rule)?;
+    if filter.kind == Kind::Pages && !matches!(format, Format::Jsonl) {
+        return Err(Error::bad("the current pages come only in the format jsonl"));
+    }
     call.check_rule(&name, &filter.rule).await?;
     let (_, versions) = call.rules(call.job(&name).await?).await?;
     let _turn = call.api.downloads.acquire().await;
-    let lines = gather(&call, &name).await?;
+    let lines = gather(&call, &name, filter.kind.into()).await?;
     let (table, media_type, extension) = format.describe();
     let attachment = format!("attachment; filename=\"{name}-current.{extension}\"");
     let build = move || {
-        let mut items = CurrentItems::read(vec![(name.clone(), lines)], &mut |_| {})?;
-        if !filter.is_empty() {
-            items.retain(|line| filter.accepts(line))?;
-        }
+        let lines = Lines::of([(name.clone(), lines)])?;
         let mut file = tempfile::tempfile()?;
-        items.write(&mut file, table, &mut Default::default(), &name, versions.first())?;
+        if filter.kind == Kind::Pages {
+            write_pages(&lines, &filter, &mut file)?;
+        } else {
+            let mut items = CurrentItems::read(lines, &mut |_| {})?;
+            if !filter.is_empty() {
+                items.retain(|line| filter.accepts(line))?;
+            }
+            Export { job: &name, ..Export::new(&items, versions.first()) }.write(table, &mut file)?;
+        }
         file.rewind()?;
         anyhow::Ok(file)
     };

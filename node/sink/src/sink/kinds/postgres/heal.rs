@@ -15,7 +15,7 @@ use super::{
     sql::{Load, quoted, replaces},
 };
 use crate::sink::{
-    current::Position,
+    heal::Position,
     heal::{Repairs, Truth},
     table::{Table, slug},
 };

@@ -1,0 +1,548 @@
+//! What the inventories of all pages say together: where each key is, how many items there are, and what may be unseen.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use dolomedes_items::{RuleVersion, Symptom};
+use dolomedes_machine::command::{
+    inventory::{Attempt, Coverage, Losses, Reach},
+    reconcile::{PageEntry, Status, Surveyed},
+    rounds::Fingerprint,
+    shortfalls::Account,
+};
+use dolomedes_results::fault::shortfall::Kind;
+use dolomedes_rules::Profile;
+
+use crate::{
+    contents::{Contents, Origin, short},
+    drift::Counts,
+    listings::Listings,
+    pass::{MAX_ENTRIES, Pass},
+    reach::{Root, Roots},
+    stock::Stock,
+};
+
+/// Longer than any chain of redirects that a crawl follows.
+const MAX_HOPS: usize = 32;
+/// For so many visits, a new page that fails may be the new address of a missing item.
+pub(crate) const NEW_PAGE_VISITS: u32 = 3;
+
+/// What a page says about the items that it lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    /// It was read.
+    Read,
+    NotFound,
+    Redirects,
+    /// It was not read, so it may still have them.
+    Unread(Obstacle),
+}
+
+/// Why a page was not read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// It has failed, or has no inventory.
+    Failure,
+    Robots,
+    Exclusion,
+}
+
+impl State {
+    fn of(stock: &Stock) -> Self {
+        match stock.history.latest.coverage() {
+            _ if stock.is_hidden() && stock.latest.is_disallowed => Self::Unread(Obstacle::Robots),
+            _ if stock.is_hidden() && stock.latest.is_excluded => Self::Unread(Obstacle::Exclusion),
+            _ if stock.is_hidden() => Self::Unread(Obstacle::Failure),
+            Coverage::Missing => Self::NotFound,
+            Coverage::Whole if stock.latest.target.is_none() => Self::Read,
+            _ => Self::Redirects,
+        }
+    }
+
+    pub(crate) fn is_unread(self) -> bool {
+        matches!(self, Self::Unread(_))
+    }
+}
+
+pub(crate) struct Page {
+    pub id: Fingerprint,
+    /// The position of its queue.
+    pub shard: u8,
+    /// `None` if it is not visited any more.
+    pub root: Option<Root>,
+    pub stored_reach: Reach,
+    pub state: State,
+    pub attempt: Attempt,
+    pub ended_at: u64,
+    pub losses: Option<Box<Losses>>,
+    pub repeats: u32,
+    pub lacks_ids: bool,
+    pub is_listing: bool,
+    pub has_items: bool,
+    pub is_post: bool,
+    /// Whether the site no longer serves it. That includes a lasting refusal, if nothing links to it.
+    pub is_dead: bool,
+    /// Whether it was visited in this pass.
+    pub is_fresh: bool,
+    /// Visits in a row with its latest result.
+    pub streak: u32,
+    /// The site still leads to it, but the rules have found no key on it, or it redirects for the time being.
+    pub is_blank: bool,
+    /// Whether it is only requested with data from another page.
+    is_built: bool,
+}
+
+impl Page {
+    /// A page that has no inventory yet.
+    pub(crate) fn unvisited(id: Fingerprint, shard: u8, root: Option<Root>, stored_reach: Reach) -> Self {
+        Self {
+            id,
+            shard,
+            root,
+            stored_reach,
+            state: State::Unread(Obstacle::Failure),
+            attempt: Attempt::default(),
+            ended_at: 0,
+            losses: None,
+            repeats: 0,
+            lacks_ids: false,
+            is_listing: false,
+            has_items: false,
+            is_post: false,
+            is_dead: false,
+            is_fresh: false,
+            streak: 0,
+            is_blank: false,
+            is_built: false,
+        }
+    }
+}
+
+/// A key on a page.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Sighting {
+    pub key: u64,
+    pub page: u64,
+    pub checksum: u32,
+    /// Whether it is one of many on its page.
+    pub is_entry: bool,
+    /// Whether the key has an item in the output.
+    pub is_matched: bool,
+}
+
+/// Why the site may have items that no inventory has.
+#[derive(Default)]
+pub(crate) struct Doubts {
+    /// The URL of a listing's page that has failed.
+    pub listing: Option<String>,
+    /// That of a new page that has failed.
+    pub new_page: Option<String>,
+    /// A budget or another limit has ended a listing.
+    pub is_open: bool,
+    /// A page has not been visited under the current rules.
+    pub is_outdated: bool,
+}
+
+impl Doubts {
+    pub(crate) fn hide_pages(&self) -> bool {
+        self.listing.is_some() || self.is_open || self.is_outdated
+    }
+}
+
+/// A page of a listing that redirects.
+struct Diversion {
+    page: u64,
+    url: String,
+    rule: String,
+    is_numbered: bool,
+    /// Whether it had entries and further pages until now.
+    is_sudden: bool,
+}
+
+/// A listing's page as the target of a [`Diversion`].
+enum Landing {
+    /// It stands in for the page that redirects, or has a shortfall of its own.
+    Substitute,
+    /// It has entries, and its own place in the listing.
+    Sibling,
+    Empty,
+}
+
+/// What the pages of a job have.
+#[derive(Default)]
+pub struct Census {
+    /// By id, once finished. Empty if no item has a row.
+    pub(crate) pages: Vec<Page>,
+    pub(crate) sightings: Vec<Sighting>,
+    pub(crate) unkeyed: Vec<u64>,
+    pub(crate) counts: BTreeMap<String, Counts>,
+    /// By rule, the pages that were requested for their item and have none, whether or not they ever had.
+    pub(crate) empty_pages: BTreeMap<String, u64>,
+    pub(crate) doubts: Doubts,
+    pub(crate) listings: Listings,
+    /// The number of pages that were last read with other rules, and the URL of one.
+    outdated: (u64, String),
+    /// Whether the seeds lead to any page that could be read.
+    pub(crate) has_live_seed: bool,
+    /// The rules that have several items on some page, so that they may have none on another.
+    pub(crate) plural_rules: BTreeSet<String>,
+    pub(crate) shortfalls: Account,
+    /// The time since the least recent visit of a listing's page, if that was before this pass.
+    pub(crate) listing_age_ms: Option<u64>,
+    /// The items without a key of requests that no page makes any more.
+    pub(crate) stranded: u64,
+    /// By rule, the items without a key that this pass has found on pages that nothing leads to. In a cluster, an attempt
+    /// that is lost leaves such pages behind if it has queued its requests.
+    pub(crate) orphaned: BTreeMap<String, (u64, String)>,
+    /// Whether any such page has made requests.
+    pub(crate) has_orphans: bool,
+    /// Whether a page that makes requests has needed a further attempt in this pass.
+    pub(crate) has_retried_parent: bool,
+    /// Those whose records are all lost.
+    pub(crate) lost_workers: Vec<u64>,
+    /// Whether rules have made any request, so that a page may be forgotten because the one before it has failed.
+    pub(crate) has_chains: bool,
+    /// Whether any item has a row, so that the keys need a review.
+    pub keeps_pages: bool,
+    /// Whether the pass has ended, and no other has begun.
+    pub has_ended: bool,
+    accepts_gone: bool,
+    /// The rules that have matched a page under any version of the rule file, and whether they have found an item.
+    matched: BTreeMap<String, bool>,
+    /// Whether a page may have results that no inventory has.
+    lacks_inventory: bool,
+    follows_only: bool,
+    diversions: Vec<Diversion>,
+    targets: HashMap<u64, u64>,
+    /// The rule of each listing's page, and what a redirect to it means.
+    landings: HashMap<u64, (String, Landing)>,
+    /// By rule, a second page that repeats the first, or `None` once any differs.
+    repeated: BTreeMap<String, Option<String>>,
+}
+
+impl Census {
+    /// `has_rows`: the job has a row for some item.
+    pub fn new(pass: &Pass<'_>, has_rows: bool, has_ended: bool) -> Self {
+        Self {
+            keeps_pages: has_rows,
+            has_ended,
+            accepts_gone: pass.accepts_gone,
+            follows_only: pass.rules.rules.follow_only(),
+            ..Self::default()
+        }
+    }
+
+    /// Takes a page of the queue at position `shard`. Returns whether there is room for more.
+    pub fn add(&mut self, pass: &Pass<'_>, roots: &Roots, shard: usize, entry: PageEntry) -> bool {
+        let root = roots.of(&entry);
+        self.add_page(entry, root, (shard as u8, &pass.shards[shard]), pass.rules);
+        let size = self.pages.len() + self.sightings.len() + self.unkeyed.len() + self.listings.size;
+        size + self.targets.len() + self.landings.len() <= MAX_ENTRIES
+    }
+
+    /// Takes what the queue at position `shard` says after its pages were scanned. `has_ended`: the pass had ended before that.
+    pub fn end_shard(&mut self, pass: &Pass<'_>, shard: usize, now: Surveyed, has_ended: bool) {
+        let before = &pass.shards[shard];
+        self.lost_workers.extend(now.lost_workers);
+        self.doubts.is_open |= before.is_starved || now.status.is_over_key_budget;
+
+        // If the next pass has begun during the scans, they show a mix of both.
+        if has_ended && now.status.backlog.visits != before.backlog.visits {
+            self.has_ended = false;
+            self.doubts.is_outdated |= pass.every_ms.is_none();
+            self.listing_age_ms = self.listing_age_ms.max(pass.every_ms);
+        }
+    }
+
+    fn add_page(
+        &mut self,
+        mut entry: PageEntry,
+        root: Option<Root>,
+        (shard, status): (u8, &Status),
+        rules: &RuleVersion,
+    ) {
+        let id = short(entry.page);
+        let is_reached = root.is_some_and(|root| root != Root::Known);
+        let mut page = Page::unvisited(entry.page, shard, root, entry.reach());
+        let Some(stock) = Stock::take(&mut entry) else {
+            self.lacks_inventory |= !entry.is_dependent;
+            // While the crawl goes on, some request is always waiting for its first visit.
+            self.doubts.is_outdated |= is_reached && (self.has_ended || !entry.is_dependent);
+            return self.pages.extend((self.keeps_pages && root.is_some()).then_some(page));
+        };
+        let Stock { history, latest, .. } = &stock;
+        page.state = State::of(&stock);
+        let is_refused = latest.is_refused && (history.streak > 1 || self.accepts_gone);
+        let has_only_failed = page.state.is_unread() && stock.earlier.is_none() && latest.rules.is_empty();
+        page.is_dead = page.state == State::NotFound || !is_reached && (is_refused || has_only_failed);
+        page.is_fresh = status.backlog.since.is_some_and(|since| history.at >= since);
+        self.has_chains |= stock.earlier.iter().chain([latest]).any(|it| it.leads_on && !it.rules.is_empty());
+        page.attempt = history.latest.attempt;
+        page.ended_at = history.at;
+        page.losses = (history.losses != Losses::default()).then(|| Box::new(history.losses));
+        page.repeats = history.repeats;
+        page.lacks_ids = latest.lacks_ids;
+        page.has_items = latest.rules.iter().any(|rule| rule.items > 0);
+        page.is_post = latest.is_post;
+        page.streak = history.streak;
+        self.has_live_seed |= root == Some(Root::Seed) && page.state == State::Read;
+        page.is_listing = latest.listing.is_some();
+        // A rule runs only on a page that matches its `expect.page`.
+        let is_valid =
+            latest.rules.iter().any(|rule| rules.profile(&rule.name).is_some_and(|it| it.checks_pages));
+        page.is_blank = is_reached
+            && !is_valid
+            && !latest.is_reserved
+            && (page.state == State::Read || history.latest.coverage() == Coverage::Diverted)
+            && latest
+                .rules
+                .iter()
+                .all(|rule| rule.keys.is_empty() && rule.left_out == 0 && !rule.is_empty_list);
+        page.is_built = entry.is_dependent && latest.origin() != Origin::Redirect;
+        if page.is_fresh {
+            self.has_retried_parent |= latest.leads_on && history.latest.attempt.number > 1;
+            if root.is_none() && page.is_built {
+                self.add_orphan(latest);
+            }
+        }
+        if root.is_some() {
+            self.add_items(id, &stock, page.is_built, is_reached, rules);
+        } else if page.is_built && !page.is_listing {
+            self.stranded +=
+                latest.rules.iter().filter(|rule| rule.keys.is_empty()).map(|rule| rule.items).sum::<u64>();
+        }
+        if is_reached {
+            self.doubts.is_outdated |= latest.rules_version != rules.id;
+            self.doubts.is_open |= latest.is_open;
+            if page.is_listing
+                && status.backlog.since.is_none_or(|since| history.at < since || !self.has_ended)
+            {
+                self.listing_age_ms = self.listing_age_ms.max(Some(status.now.saturating_sub(history.at)));
+            }
+            if page.state == State::Read {
+                // Fixing a callback changes the version, and `--retry-failed` must then complete the crawl.
+                if latest.rules_version != rules.id && rules.rules.calls().next().is_none() {
+                    count_example(&mut self.outdated, 1, &latest.url);
+                }
+                self.listings.add(id, &stock, (shard, status.round), self.follows_only);
+            }
+            self.add_failures(id, stock);
+        }
+        self.pages.extend(self.keeps_pages.then_some(page));
+    }
+
+    /// How a rule has had no result in the whole job, if that is certain. A function need not be called, and may only make requests.
+    pub(crate) fn symptom(&self, rule: &Profile) -> Option<Symptom> {
+        // A page that has failed is a shortfall already.
+        let has_failures = self.doubts.listing.is_some() || self.doubts.new_page.is_some();
+        if !self.has_ended || self.lacks_inventory || has_failures || rule.calls {
+            return None;
+        }
+        let expects_items = !rule.fields.is_empty() && rule.bounds.min_items != Some(0);
+        match self.matched.get(&rule.name) {
+            None => Some(Symptom::NoPage),
+            Some(false) if expects_items => Some(Symptom::NoItem),
+            Some(_) => None,
+        }
+    }
+
+    fn add_orphan(&mut self, contents: &Contents) {
+        self.has_orphans |= contents.leads_on;
+        for rule in &contents.rules {
+            if rule.items > 0 && rule.keys.is_empty() && !contents.lacks_ids {
+                count_example(self.orphaned.entry(rule.name.clone()).or_default(), rule.items, &contents.url);
+            }
+        }
+    }
+
+    fn add_items(&mut self, page: u64, stock: &Stock, is_built: bool, is_reached: bool, rules: &RuleVersion) {
+        if self.keeps_pages {
+            self.unkeyed.extend(&stock.latest.unkeyed);
+        }
+        for rule in &stock.latest.rules {
+            let is_list = stock.latest.listing.is_some() || rule.is_empty_list;
+            let has_own_item = rules.profile(&rule.name).is_some_and(|it| {
+                let is_wanted = !it.key.is_empty() || is_built && !it.has_each && !it.fields.is_empty();
+                is_wanted && !it.checks_pages && (!it.has_each || !is_list)
+            });
+            if rule.items > 1 && rules.profile(&rule.name).is_some_and(|it| it.has_each) {
+                self.plural_rules.insert(rule.name.clone());
+            }
+            if is_reached
+                && has_own_item
+                && rule.items == 0
+                && rule.left_out == 0
+                && rules.rules.is_named(&rule.name)
+            {
+                *self.empty_pages.entry(rule.name.clone()).or_default() += 1;
+            }
+            let is_entry = stock.latest.listing.is_some()
+                && rules.profile(&rule.name).is_some_and(|profile| profile.has_each);
+            for (&key, &checksum) in rule.keys.iter().zip(&rule.checksums) {
+                self.sightings.push(Sighting { key, page, checksum, is_entry, is_matched: false });
+            }
+            if let Some(differs) = rule.differs.filter(|_| is_reached) {
+                let url =
+                    self.repeated.entry(rule.name.clone()).or_insert_with(|| Some(stock.latest.url.clone()));
+                url.take_if(|_| differs);
+            }
+        }
+        let counted = stock.earlier.as_ref().filter(|_| stock.is_hidden()).unwrap_or(&stock.latest);
+        for rule in &counted.rules {
+            *self.matched.entry(rule.name.clone()).or_default() |= rule.items > 0 || rule.left_out > 0;
+        }
+        if counted.rules_version == rules.id && (is_reached || !self.follows_only) {
+            for rule in &counted.rules {
+                self.counts.entry(rule.name.clone()).or_default().add(rule, &counted.url);
+            }
+        }
+    }
+
+    fn add_failures(&mut self, id: u64, Stock { history, latest, earlier }: Stock) {
+        let origin = latest.origin();
+        let is_sudden = history.streak == 1
+            && earlier.as_ref().is_some_and(|it| {
+                it.listing.is_some() && (it.leads_on || !self.follows_only && origin == Origin::Link)
+            });
+        if let Some(target) = latest.target {
+            self.targets.insert(id, target);
+        }
+        match (history.latest.coverage(), latest.listing) {
+            (Coverage::Partial, listing) => {
+                if listing.is_some() || earlier.as_ref().map_or(latest.may_list, |it| it.listing.is_some()) {
+                    self.landings.insert(id, (listing.unwrap_or_default(), Landing::Substitute));
+                    self.doubts.listing = Some(latest.url);
+                } else if earlier.is_none() && history.streak <= NEW_PAGE_VISITS {
+                    self.doubts.new_page = Some(latest.url);
+                }
+            }
+            // The site still leads to it, and its 404 says nothing about the pages behind it.
+            (Coverage::Missing, _)
+                if origin != Origin::Numbered
+                    && (is_sudden || origin == Origin::NextPage && history.streak == 1) =>
+            {
+                self.doubts.listing = Some(latest.url);
+            }
+            (Coverage::Diverted, Some(rule)) if origin != Origin::Redirect => {
+                self.diversions.push(Diversion {
+                    page: id,
+                    url: latest.url,
+                    rule,
+                    is_numbered: origin == Origin::Numbered,
+                    is_sudden,
+                });
+            }
+            (Coverage::Whole, Some(rule))
+                if latest.target.is_none() && latest.rules.iter().any(|it| it.name == rule) =>
+            {
+                let has_entries = latest.leads_on
+                    || latest.rules.iter().any(|it| it.items > 0 || it.left_out > 0 || it.is_empty_list);
+                let landing = match origin {
+                    _ if !has_entries => Landing::Empty,
+                    Origin::Redirect => Landing::Substitute,
+                    _ => Landing::Sibling,
+                };
+                self.landings.insert(id, (rule, landing));
+            }
+            _ => {}
+        }
+    }
+
+    /// Call it after the last page.
+    pub(crate) fn finish(&mut self) {
+        self.pages.sort_unstable_by_key(|page| short(page.id));
+        self.sightings.sort_unstable();
+        self.unkeyed.sort_unstable();
+        self.listings.finish();
+        if self.has_ended && self.outdated.0 > 0 {
+            let cause = "a page was read before the rules were changed, so its items are from the old ones";
+            self.shortfalls.add(self.outdated.0, Kind::OldRules.at(&self.outdated.1, cause));
+        }
+        for Diversion { mut page, url, rule, is_numbered, is_sudden } in std::mem::take(&mut self.diversions)
+        {
+            for _ in 0..=MAX_HOPS {
+                page = self.targets.get(&page).copied().unwrap_or(page);
+            }
+            match self.landings.get(&page).filter(|(own, _)| *own == rule) {
+                Some((_, Landing::Substitute)) => continue,
+                // Past its end, a listing may redirect to its first or last page. That has to last.
+                Some((_, Landing::Sibling)) if !is_sudden => continue,
+                Some((_, Landing::Empty)) if is_numbered && !is_sudden => continue,
+                None | Some((_, Landing::Empty)) if self.has_ended && !self.doubts.is_open => {
+                    let cause = format!("a page of the listing of rule `{rule}` redirects elsewhere");
+                    self.shortfalls.add(1, Kind::Listing.at(&url, &cause));
+                }
+                _ => {}
+            }
+            self.doubts.listing = Some(url);
+        }
+        for (rule, url) in std::mem::take(&mut self.repeated) {
+            let Some(url) = url else { continue };
+            let cause = format!(
+                "the second page of rule `{rule}` repeats the first, so the site may ignore the page number"
+            );
+            self.shortfalls.add(1, Kind::Pagination.at(&url, &cause));
+            self.doubts.listing = Some(url);
+        }
+
+        for at in 0..self.pages.len() {
+            if self.is_abandoned(&self.pages[at]) {
+                self.pages[at].state = State::NotFound;
+            }
+        }
+    }
+
+    /// Whether a page is dead, and a working site no longer links to it.
+    fn is_abandoned(&self, page: &Page) -> bool {
+        page.is_dead && self.has_live_seed && self.reach(page) == Some(Reach::Unlinked)
+    }
+
+    /// The rounds that may leave a page out: 1, 3, 7 and 15, and then all. A link to it ends that.
+    pub(crate) fn rests(&self, page: &Page) -> u32 {
+        match page.streak {
+            _ if !self.is_abandoned(page) => 0,
+            visits @ ..=4 => (1 << visits) - 1,
+            _ => u32::MAX,
+        }
+    }
+
+    pub(crate) fn page(&self, id: u64) -> Option<&Page> {
+        self.pages.get(self.pages.binary_search_by_key(&id, |page| short(page.id)).ok()?)
+    }
+
+    /// `None` if the page is not visited any more.
+    pub(crate) fn reach(&self, page: &Page) -> Option<Reach> {
+        let is_sure = self.has_ended && !self.doubts.hide_pages() || page.stored_reach == Reach::Unlinked;
+        match page.root? {
+            Root::Seed => Some(Reach::Linked),
+            Root::Known if self.follows_only && is_sure => (!page.is_built).then_some(Reach::Unlinked),
+            Root::Known
+                if page.is_dead
+                    && is_sure
+                    && !page.is_built
+                    && (self.has_live_seed || page.stored_reach == Reach::Unlinked) =>
+            {
+                Some(Reach::Unlinked)
+            }
+            Root::Known | Root::FormerSeed => Some(Reach::Uncertain),
+        }
+    }
+
+    /// The same, but also `None` if the page is a list that the site has replaced.
+    pub(crate) fn rank(&self, page: &Page, is_entry: bool) -> Option<Reach> {
+        self.reach(page).filter(|reach| !is_entry || *reach != Reach::Unlinked)
+    }
+
+    /// The positions in `sightings` of a key.
+    pub(crate) fn find(&self, key: u64) -> std::ops::Range<usize> {
+        let first = self.sightings.partition_point(|it| it.key < key);
+        first..first + self.sightings[first..].iter().take_while(|it| it.key == key).count()
+    }
+}
+
+/// Adds to a count, and keeps the first URL as its example.
+pub(crate) fn count_example((total, example): &mut (u64, String), count: u64, url: &str) {
+    *total += count;
+    if example.is_empty() {
+        url.clone_into(example);
+    }
+}

@@ -1,0 +1,82 @@
+//! Current items in an SQLite database, with a table for each rule. One transaction replaces their rows, and the user's
+//! own tables, views and indexes stay.
+
+use std::path::Path;
+
+use anyhow::ensure;
+use rusqlite::{Connection, OptionalExtension as _, params_from_iter, types::ValueRef};
+
+use super::Export;
+use crate::sink::table::{Cell, Schema};
+
+/// SQLite keeps this comment with the definition of a table, which marks it as ours.
+const MARK: &str = "/* Dolomedes replaces the rows of this table. */";
+
+fn quote(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+impl Export<'_> {
+    /// Writes them into the database at `path`, which is created if needed.
+    pub fn write_sqlite(&self, path: &Path) -> anyhow::Result<()> {
+        let all = self.schemas(true)?;
+        // A relative path could be taken for a URI.
+        let mut database = Connection::open(std::path::absolute(path)?)?;
+        // Replacing rows must not cascade into the user's tables.
+        database.execute_batch("PRAGMA foreign_keys = OFF")?;
+        let transaction = database.transaction()?;
+        let mut names = std::collections::HashSet::new();
+        for (rule, schema) in all {
+            ensure!(
+                names.insert(rule.to_ascii_lowercase()),
+                "SQLite cannot tell rule `{rule}` from one that differs only in case; rename it"
+            );
+            let schema = schema.flat();
+            let columns = Vec::from_iter(schema.columns.iter().map(|column| quote(&column.name))).join(", ");
+            prepare(&transaction, &rule, &schema, &columns)?;
+
+            let marks = vec!["?"; schema.columns.len()].join(", ");
+            let mut insert =
+                transaction.prepare(&format!("INSERT INTO {} ({columns}) VALUES ({marks})", quote(&rule)))?;
+            self.in_groups(Some(&rule), &schema, |table| {
+                for cells in table.rows() {
+                    let values = cells.iter().map(|cell| match cell {
+                        Cell::Bool(value) => ValueRef::Integer((*value).into()),
+                        Cell::Integer(value) => ValueRef::Integer(*value),
+                        Cell::Number(value) => ValueRef::Real(*value),
+                        Cell::Text(range) => table.text(range).into(),
+                        Cell::Null | Cell::Time(_) | Cell::List(_) => ValueRef::Null,
+                    });
+                    insert.execute(params_from_iter(values))?;
+                }
+                Ok(())
+            })?;
+        }
+        Ok(transaction.commit()?)
+    }
+}
+
+/// Makes an empty table with all the columns. They have no declared type, which would turn the text `007` into a number once a
+/// field's type changes.
+fn prepare(database: &Connection, name: &str, schema: &Schema, columns: &str) -> anyhow::Result<()> {
+    const DEFINITION: &str = "SELECT sql FROM sqlite_schema WHERE name = ? COLLATE NOCASE";
+    let table = quote(name);
+    let Some(definition) =
+        database.query_row(DEFINITION, [name], |row| row.get::<_, String>(0)).optional()?
+    else {
+        return Ok(database.execute_batch(&format!("CREATE TABLE {table} ({MARK} {columns})"))?);
+    };
+    ensure!(
+        definition.contains(MARK),
+        "it has a table `{name}` that Dolomedes did not create; rename that, or choose another file"
+    );
+
+    database.execute_batch(&format!("DELETE FROM {table}"))?;
+    let mut known = database.prepare("SELECT 1 FROM pragma_table_info(?) WHERE name = ? COLLATE NOCASE")?;
+    for column in &schema.columns {
+        if !known.exists([name, &column.name])? {
+            database.execute_batch(&format!("ALTER TABLE {table} ADD COLUMN {}", quote(&column.name)))?;
+        }
+    }
+    Ok(())
+}
