@@ -22,10 +22,24 @@ pub(crate) fn are_in_crawl(config: &CrawlConfig) -> bool {
         || rules.as_ref().is_some_and(dolomedes_rules::secrets::are_in_rules)
 }
 
+/// Whether a header has only cookies that choose how a site is shown. Any other cookie may be a login.
+fn are_preferences(header: &str, value: &str) -> bool {
+    const WORDS: [&str; 10] = [
+        "currency", "lang", "language", "locale", "country", "region", "timezone", "theme", "units",
+        "consent",
+    ];
+    let is_preference = |cookie: &str| {
+        let name = cookie.split('=').next().unwrap_or_default().trim().to_ascii_lowercase();
+        WORDS.contains(&name.rsplit(['_', '-', '.']).next().unwrap_or_default())
+    };
+    header.eq_ignore_ascii_case("cookie")
+        && value.split(';').filter(|it| !it.trim().is_empty()).all(is_preference)
+}
+
 fn are_in_options(network: &NetworkConfig) -> bool {
     let is_for_site =
         |name: &str| redact::is_credential(name) && !name.eq_ignore_ascii_case("proxy-authorization");
-    network.headers.iter().any(|(name, _)| is_for_site(name))
+    network.headers.iter().any(|(name, value)| is_for_site(name) && !are_preferences(name, value))
         || network.middleware.has_credentials
         || network.transport.identity.is_some()
 }

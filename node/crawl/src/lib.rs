@@ -16,6 +16,7 @@ pub mod middleware;
 mod model;
 pub mod observe;
 pub mod politeness;
+pub mod post;
 mod reconcile;
 pub use dolomedes_robots as robots;
 mod schedule;

@@ -108,7 +108,7 @@ pub fn has_script_pager(html: &str) -> bool {
     /// How far before such a link the markup must mention pages, because footnotes look alike.
     const CONTEXT: usize = 300;
     static LINK: LazyLock<Option<Regex>> = LazyLock::new(|| {
-        Regex::new(r"javascript:([^<>]{1,200})>[ \t\r\n]*([0-9]{1,5})[ \t\r\n]*</[aA]>").ok()
+        Regex::new(r"(?:javascript:|onclick=)([^<>]{1,200})>[ \t\r\n]*([0-9]{1,5})[ \t\r\n]*</[aA]>").ok()
     });
 
     for link in LINK.iter().flat_map(|link| link.captures_iter(html)) {

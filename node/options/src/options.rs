@@ -52,6 +52,21 @@ pub enum PolitenessBy {
     Ip,
 }
 
+/// The rounds that `--notify` reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NotifyOn {
+    /// Every round.
+    #[default]
+    All,
+    /// Those with a new, changed or gone item or page.
+    Changes,
+    /// Those that are incomplete.
+    Incomplete,
+    /// Those with changes, and those that are incomplete.
+    Both,
+}
+
 /// An option that is `on` or `off`. Files may also use a boolean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", try_from = "serde_json::Value")]
@@ -467,6 +482,12 @@ options! {
     /// Remove history beyond this number of rounds, such as 30, or this age, such as 90d. The current pages and items stay
     #[arg(long, value_name = "ROUNDS|AGE", help_heading = "Recrawl")]
     keep: Option<crate::Keep> [since 5, update 5],
+    /// Post the verdict and the first changes of each round to this URL, such as a webhook of Slack, Discord or Mattermost, or an ntfy topic
+    #[arg(long, value_name = "URL", help_heading = "Recrawl")]
+    notify: Option<String> [since 6, update 6],
+    /// The rounds that --notify reports [default: all]
+    #[arg(long, value_name = "ROUNDS", help_heading = "Recrawl")]
+    notify_on: Option<NotifyOn> [since 6, update 6],
     /// Download every page of a recrawl, without conditional requests
     #[arg(long, help_heading = "Recrawl")]
     full: bool [since 4, update 4],

@@ -105,6 +105,10 @@ class SharedOptions(TypedDict, total=False):
     """Remove the items of the pages that an added --exclude covers, which otherwise keep their old values."""
     keep: int | str
     """Remove history beyond this number of rounds, such as 30, or this age, such as 90d. The current pages and items stay."""
+    notify: str
+    """Post the verdict and the first changes of each round to this URL, such as a webhook of Slack, Discord or Mattermost, or an ntfy topic."""
+    notify_on: Literal["all", "changes", "incomplete", "both"]
+    """The rounds that --notify reports [default: all]."""
     full: bool
     """Download every page of a recrawl, without conditional requests."""
     max_validator_age: Duration
@@ -307,6 +311,8 @@ KINDS: dict[str, tuple[str, bool]] = {
     "accept_gone": ("", False),
     "drop_excluded": ("", False),
     "keep": ("ROUNDS|AGE", False),
+    "notify": ("URL", False),
+    "notify_on": ("ROUNDS", False),
     "full": ("", False),
     "max_validator_age": ("DURATION", False),
     "shards": ("N", False),

@@ -233,8 +233,7 @@ impl Census {
 
     /// Takes a page of the queue at position `shard`. Returns whether there is room for more.
     pub fn add(&mut self, pass: &Pass<'_>, roots: &Roots, shard: usize, entry: PageEntry) -> bool {
-        let root = roots.of(&entry);
-        self.add_page(entry, root, (shard as u8, &pass.shards[shard]), pass.rules);
+        self.add_page(entry, roots, (shard as u8, &pass.shards[shard]), pass.rules);
         let size = self.pages.len() + self.sightings.len() + self.unkeyed.len() + self.listings.size;
         size + self.targets.len() + self.landings.len() <= MAX_ENTRIES
     }
@@ -256,11 +255,12 @@ impl Census {
     fn add_page(
         &mut self,
         mut entry: PageEntry,
-        root: Option<Root>,
+        roots: &Roots,
         (shard, status): (u8, &Status),
         rules: &RuleVersion,
     ) {
         let id = short(entry.page);
+        let root = roots.of(&entry);
         let is_reached = root.is_some_and(|root| root != Root::Known);
         let mut page = Page::unvisited(entry.page, shard, root, entry.reach());
         let Some(stock) = Stock::take(&mut entry) else {
@@ -273,7 +273,10 @@ impl Census {
         page.state = State::of(&stock);
         let is_refused = latest.is_refused && (history.streak > 1 || self.accepts_gone);
         let has_only_failed = page.state.is_unread() && stock.earlier.is_none() && latest.rules.is_empty();
-        page.is_dead = page.state == State::NotFound || !is_reached && (is_refused || has_only_failed);
+        // Shops send the visitors of a delisted product to a page that is still linked, such as the front page.
+        let is_delisted = latest.target.is_some_and(|target| roots.is_linked(target));
+        page.is_dead =
+            page.state == State::NotFound || (!is_reached && (is_refused || has_only_failed || is_delisted));
         page.is_fresh = status.backlog.since.is_some_and(|since| history.at >= since);
         self.has_chains |= stock.earlier.iter().chain([latest]).any(|it| it.leads_on && !it.rules.is_empty());
         page.attempt = history.latest.attempt;

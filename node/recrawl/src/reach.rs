@@ -81,6 +81,11 @@ impl Roots {
         false
     }
 
+    /// Whether this run's seeds lead to the page.
+    pub(crate) fn is_linked(&self, page: u64) -> bool {
+        self.has_keys && self.reached.pages.get(&page) == Some(&Root::Seed)
+    }
+
     /// Without keys, links are not recorded. With them, a page may be newer than the first scan.
     pub(crate) fn of(&self, entry: &PageEntry) -> Option<Root> {
         let assumed = (!entry.is_dependent).then_some(Root::Seed);

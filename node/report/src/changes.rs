@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     fmt,
     fs::File,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use anyhow::{Context as _, ensure};
@@ -25,19 +25,19 @@ pub struct Difference {
     pub change: Change,
     /// `None` for a page.
     pub rule: Option<String>,
-    id: Option<String>,
-    url: String,
+    pub(crate) id: Option<String>,
+    pub(crate) url: String,
     /// The item as it is now, or as it was last.
-    data: BTreeMap<String, Value>,
-    fields: BTreeMap<String, Field>,
+    pub(crate) data: BTreeMap<String, Value>,
+    pub(crate) fields: BTreeMap<String, Field>,
     /// A unified diff of the page's content.
-    diff: Option<String>,
+    pub(crate) diff: Option<String>,
 }
 
 #[derive(Serialize)]
-struct Field {
-    old: Value,
-    new: Value,
+pub(crate) struct Field {
+    pub old: Value,
+    pub new: Value,
 }
 
 /// The states before a round and after it.
@@ -84,7 +84,7 @@ pub struct Round {
     /// Whether it keeps the content of pages.
     pub has_content: bool,
     start_ms: u64,
-    out: PathBuf,
+    items: Lines,
     pages: Lines,
 }
 
@@ -93,7 +93,19 @@ type Visit<'v> = &'v mut dyn FnMut(Difference) -> anyhow::Result<()>;
 impl Round {
     /// `None` if there has been only one.
     pub fn last(out: &Path) -> anyhow::Result<Option<Self>> {
-        let pages = super::open(out)?;
+        let mut files = Vec::new();
+        for path in ["items.jsonl", "gone.jsonl"].map(|name| out.join(name)) {
+            if path.exists() {
+                let file = File::open(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
+                files.push((path.display().to_string(), file));
+            }
+        }
+        let items = (!files.is_empty()).then(|| Lines::of(files)).transpose()?;
+        Self::of(super::open(out)?, items)
+    }
+
+    /// The same for these records, and the lines of items if the crawl has rules.
+    pub fn of(pages: Lines, items: Option<Lines>) -> anyhow::Result<Option<Self>> {
         let mut first = None;
         let mut failures = HashMap::new();
         let mut has_content = false;
@@ -111,8 +123,7 @@ impl Round {
         })?;
         ensure!(
             unreadable == 0,
-            "{unreadable} lines of `{}` are not records; repair or remove them",
-            out.join(dolomedes_results::PAGES_FILE).display()
+            "{unreadable} lines of `pages.jsonl` are not records; repair or remove them"
         );
         ensure!(
             first.is_some() || !has_recrawled,
@@ -124,24 +135,17 @@ impl Round {
         Ok(Some(Self {
             began,
             failed,
-            has_items: out.join("items.jsonl").exists(),
+            has_items: items.is_some(),
             has_content,
             start_ms,
-            out: out.to_owned(),
+            items: items.unwrap_or_default(),
             pages,
         }))
     }
 
     /// Visits the items that differ.
     pub fn items(&self, visit: Visit<'_>) -> anyhow::Result<()> {
-        let mut files = Vec::new();
-        for path in ["items.jsonl", "gone.jsonl"].map(|name| self.out.join(name)) {
-            if path.exists() {
-                let file = File::open(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
-                files.push((path.display().to_string(), file));
-            }
-        }
-        let lines = Lines::of(files)?;
+        let lines = &self.items;
         let mut comparison = Comparison::new(self.start_ms);
         let mut reader = lines.from(0);
         while let Some(line) = reader.next_line()? {

@@ -7,6 +7,7 @@
 pub mod changes;
 pub mod diff;
 mod linkers;
+pub mod notice;
 pub mod pages;
 mod referrers;
 mod simhash;
@@ -43,7 +44,7 @@ fn hash(text: &str) -> u64 {
 /// Opens the records of an output directory.
 fn open(out: &Path) -> anyhow::Result<Lines> {
     Lines::open(&out.join(PAGES_FILE))
-        .map_err(|error| anyhow!("{error:#}; pass the output directory of `crawl` or `job export`"))
+        .map_err(|error| anyhow!("{error:#}; pass the --out directory of `crawl` or `job export`"))
 }
 
 /// Whether the record at this place is the one that describes its page.

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use crate::{
+    record::Change,
     state::{Observation, Rank, State},
     stored::{Item, Record},
 };
@@ -18,6 +19,15 @@ pub enum Access {
     Removable,
     /// A reader may just have read what a tombstone hides.
     RemovableUnlessTombstone,
+}
+
+/// Whether a record or an item says `gone`.
+pub fn is_gone(line: &[u8]) -> serde_json::Result<bool> {
+    #[derive(serde::Deserialize)]
+    struct Line {
+        change: Option<Change>,
+    }
+    Ok(serde_json::from_slice::<Line>(line)?.change == Some(Change::Gone))
 }
 
 /// The lines of one request or item. The PostgreSQL sink keeps the same rows.

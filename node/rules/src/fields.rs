@@ -186,7 +186,8 @@ impl<'a> Evaluator<'a> {
                     Reader { regex: source.regex.as_ref(), kind: field.conversion.kind, trim: field.trim };
                 reader.read(self.document, &node, |value| {
                     outcome.found |= !node.is_empty() && !source.selector.reads_headers();
-                    match self.convert(field, value, source.is_json_ld) {
+                    let value = self.convert(field, value, source.is_json_ld);
+                    match value.or_else(|error| self.current_number(field, source, &node).ok_or(error)) {
                         Ok(value) => Ok(accept(Ok(self.charge(value)?))),
                         Err(error) => Ok(accept(Err(error))),
                     }
@@ -203,6 +204,20 @@ impl<'a> Evaluator<'a> {
         }
         outcome.fail(&field.path, first_failure?);
         None
+    }
+
+    /// The number that is left in an element without its struck-out text, as when a sale shows both prices.
+    fn current_number(&self, field: &Field, source: &Source, node: &Node<'a>) -> Option<Value> {
+        if field.conversion.kind != Some(Type::Number) || source.regex.is_some() {
+            return None;
+        }
+        let reading = crate::reading::Reading::without(
+            &["del", "s", "strike"],
+            self.document.as_html(node)?,
+            &self.document.work,
+        )
+        .ok()?;
+        self.convert(field, reading.marked(0..reading.text.len()).into(), false).ok()
     }
 
     /// Visits the matches that are not null. With `flatten`, a JSON array stands for its elements.

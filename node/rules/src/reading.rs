@@ -23,6 +23,15 @@ pub(super) struct Reading {
 impl Reading {
     /// Leaves out the source of scripts, styles and templates below `root`, and separates blocks by a space.
     pub(super) fn of(root: NodeRef<'_, Node>, work: &Budget) -> Result<Self, &'static str> {
+        Self::without(&[], root, work)
+    }
+
+    /// Also leaves out the elements with these tags.
+    pub(super) fn without(
+        tags: &[&str],
+        root: NodeRef<'_, Node>,
+        work: &Budget,
+    ) -> Result<Self, &'static str> {
         let (mut reading, mut skipping, mut sups) = (Self::default(), None, 0_usize);
         let (mut has_space, mut has_tag) = (false, false);
         for edge in root.traverse() {
@@ -48,6 +57,7 @@ impl Reading {
                     }
                 }
                 (Edge::Open(_), _, "script" | "style" | "template") => skipping = Some(node.id()),
+                (Edge::Open(_), _, name) if tags.contains(&name) => skipping = Some(node.id()),
                 // The tooltip of an icon.
                 (Edge::Open(_), _, "title" | "desc")
                     if node.parent().is_some_and(|parent| tag(parent.value()) == "svg") =>

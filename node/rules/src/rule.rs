@@ -29,6 +29,8 @@ pub struct RuleSet {
     /// The top-level `requests`, which follow those of `start`.
     pub(super) requests: Vec<Planned>,
     pub(super) follow_only: bool,
+    /// The top-level `exclude`.
+    pub(super) excluded: Filter,
     pub(super) sitemaps: Option<bool>,
     /// Likely mistakes, each with its position.
     pub(super) warnings: Vec<String>,
@@ -95,6 +97,12 @@ impl RuleSet {
         self.follow_only
     }
 
+    /// Whether `exclude` keeps the crawl from following a link.
+    #[doc(hidden)]
+    pub fn excludes(&self, link: &str) -> bool {
+        !self.excluded.urls.is_empty() && Url::parse(link).is_ok_and(|url| self.excluded.accepts_url(&url))
+    }
+
     /// Whether any rule matches the page. Does not parse the body.
     pub fn applies(&self, page: &Page<'_>) -> bool {
         self.applies_to(page, &Request::default())
@@ -149,6 +157,17 @@ impl RuleSet {
     #[doc(hidden)]
     pub fn wants(&self, url: &Url) -> bool {
         self.rules.iter().any(|rule| !rule.is_named && rule.filter.accepts_url(url))
+    }
+
+    /// Whether a rule with fields has singled out this request, by its name or by the URL.
+    #[doc(hidden)]
+    pub fn expects_item(&self, url: &Url, request: &Request) -> bool {
+        let is_specific =
+            |rule: &&Rule| !rule.fields.is_empty() && (rule.is_named || !rule.filter.urls.is_empty());
+        self.rules
+            .iter()
+            .filter(is_specific)
+            .any(|rule| rule.is_meant(request) && rule.filter.accepts_url(url))
     }
 
     /// The rules that may run on the response to a request, each with whether it makes requests itself.

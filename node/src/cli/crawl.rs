@@ -1,6 +1,7 @@
 //! `dolomedes crawl`: runs an embedded crawl, shows its progress and prints its summary.
 
 pub(super) mod identity;
+mod notify;
 mod parent;
 pub(super) mod running;
 mod save;
@@ -16,7 +17,7 @@ use dolomedes_options::CrawlOptions;
 use dolomedes_telemetry::notice;
 use dolomedes_web::HttpArgs;
 
-use self::save::Save;
+use self::{notify::Notifier, save::Save};
 use super::{Exit, Usage, handlers::HandlerArgs};
 
 #[derive(clap::Args)]
@@ -91,6 +92,10 @@ pub(super) fn run(
     let retention =
         (config.run.keep.is_some() && config.run.every_ms.is_none() && !parent).then(|| config.clone());
     identity::confirm_joining(&config)?;
+    let notifier = config.notify.clone().map(|target| Notifier::new(target, &config)).transpose()?;
+    if let Some(notifier) = &notifier {
+        notifier.begin(&config)?;
+    }
 
     let json = config.output.json;
     let stdout_is_sink = config.sinks.uses_stdout();
@@ -111,6 +116,7 @@ pub(super) fn run(
             omissions: watch.omissions(),
         };
         print(&summary, json, stdout_is_sink)?;
+        notifier.inspect(|notifier| notifier.end(&ended));
         saved?;
         if let Some(config) = retention {
             if ended.exit(false) == Exit::Done {

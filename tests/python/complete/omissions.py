@@ -7,7 +7,7 @@ import pytest
 
 from complete.account import strictly
 from complete.notices import article, front, prose
-from kit import Cluster, Response, Site, html, links, redirect
+from kit import Cluster, Response, Site, contains, html, links, redirect
 from render.harness import LOCAL, QUICK, Crawl
 from tables.harness import page_number
 
@@ -26,7 +26,7 @@ def omitted(job, *more):
 def test_a_crawl_and_a_job_name_them():
     site = Site({"/": html(PAGER + links("/login")), "/login": Response(status=401)})
     line = "complete; not followed, on a guess: script_pagers (1 page); not offered by the site: sign_in_pages (1 page)\n"
-    assert Crawl(site.url(), "--strict").start().finish().stdout.endswith(line)
+    contains(Crawl(site.url(), "--strict").start().finish().stdout, line, f"such as on {site.url('/login')}\n    give the crawl a login")
     cluster = Cluster(1)
     assert line in cluster("job", "submit", "--name", "a", "--seed", site.url(), "--wait", "--strict", *LOCAL, *QUICK).stdout
     assert kinds(cluster.json("job", "show", "a")) == [["script_pagers"], ["sign_in_pages"]]

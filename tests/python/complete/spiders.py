@@ -181,4 +181,4 @@ def test_examples_give_a_rule_for_a_product_and_for_a_list():
         examples = ["--example", "price=11.50", "--example", "name=Ash chair"]
         draft = dolomedes("rules", "init", site.url(source), *examples, *LOCAL).finish().stdout
         items = crawl(site.url(target), "--rules", write_file("rules.yaml", draft)).data("item")
-        assert items == [{"price": n + 10.5, "name": NAMES[n]} for n in range(expected)], draft
+        assert [(it["price"], it["name"]) for it in items] == [(n + 10.5, NAMES[n]) for n in range(expected)], draft

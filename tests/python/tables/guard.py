@@ -43,8 +43,8 @@ def test_items_that_robots_txt_has_begun_to_disallow_are_a_shortfall():
 
 def test_dropping_most_items_needs_acceptance_too():
     _, spider = shop()
-    drop = ["--exclude", "/p/[0-8]$", "--drop-excluded"]
-    assert not spider.round(*drop[:2]) and "9 items keep their old values" in spider.stderr
+    assert not spider.round("--exclude", "/p/2$") and "1 items keep their old values" in spider.stderr
+    drop = ["--exclude", "/p/2$", "--exclude", "/p/[0-8]$", "--drop-excluded"]
     assert spider.round(*drop) == {"gone_held"} and len(spider.table()) == 12
     assert not spider.round(*drop, "--accept-gone") and len(spider.table()) == 3
 

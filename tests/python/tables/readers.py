@@ -74,8 +74,8 @@ def test_all_readers_agree(seed):
         rows = database.rows("SELECT url, status FROM pages")
         assert sorted((it["url"], it["status"]) for it in rows) == sorted((it["url"], it["status"]) for it in pruned.records())
 
-        command = ["refresh", "a"] if night else ["submit", "--name", "a", site.url(), *OPTIONS, *LOCAL, *QUICK]
-        node("job", *command, "--wait")
-        assert site.by_path(json_lines(node.open("GET", "/v1/jobs/a/current?kind=pages").getresponse().read().decode()), "content") == site.texts
-        node("job", "export", "a", "--out", root / "export")
+        command = ["refresh", "a"] if night else ["submit", "--name", "a", "--seed", site.url(), *OPTIONS, *LOCAL, *QUICK]
+        dolomedes("job", *command, "--wait", *node.target()).finish()
+        assert site.by_path(json_lines(node.call("GET", "/v1/jobs/a/current?kind=pages").text), "content") == site.texts
+        dolomedes("job", "export", "a", "--replace", "--out", root / "export", *node.target()).finish()
         check_output(site, root / "export", before)

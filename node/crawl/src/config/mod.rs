@@ -3,6 +3,7 @@
 mod bounds;
 mod job;
 mod network;
+pub mod notify;
 mod preset;
 mod render;
 pub mod resolve;
@@ -51,6 +52,8 @@ pub struct CrawlConfig {
     pub render: RenderConfig,
     /// Where records go besides the default files.
     pub sinks: SinkConfig,
+    /// Where each round is reported.
+    pub notify: Option<notify::Target>,
     /// What to print.
     pub output: OutputConfig,
 }

@@ -165,6 +165,7 @@ pub fn job(
         retry_failed: false,
         refresh: false,
         seed_file: None,
+        notify: super::notify::Target::of(options)?,
         job: JobSpec::new(seeds, options, render.is_enabled, out),
         render,
         run,

@@ -85,7 +85,7 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["try-sitemap"], Warns(|it| switch(it.run.reach.tries_sitemap))),
     (&["below-path"], Warns(|it| it.run.reach.below_path.clone().unwrap_or(NOT_SET.into()))),
     (&["skipped"], Warns(|it| switch(it.run.skipped))),
-    (&["traps", "keep"], Applies),
+    (&["traps", "keep", "notify", "notify-on"], Applies),
     (&["safe-link"], Warns(|it| format!("[{}]", it.run.safe_links.patterns().join(", ")))),
     (&["render", "render-url", "no-render-url", "render-step"], Warns(|it| it.render.selection())),
     (&["screenshot"], Warns(|it| switch(it.render.screenshot))),

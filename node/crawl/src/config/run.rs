@@ -120,6 +120,8 @@ pub struct RunConfig {
     pub breaker: RejectionRules,
     /// Whether the crawl's WARC files answer all requests; see `--reextract`.
     pub replays: bool,
+    /// The run only reads the state, so an interruption of its seeding does not matter.
+    pub only_reads: bool,
 }
 
 impl RunConfig {
@@ -177,6 +179,7 @@ impl RunConfig {
             drop_excluded: options.drop_excluded,
             keep: options.keep,
             replays: false,
+            only_reads: false,
             max_validator_age_ms: if options.full { Some(0) } else { options.max_validator_age },
             traps: options.traps != Some(Switch::Off),
             politeness_by: options.politeness_by.unwrap_or_default(),

@@ -228,7 +228,7 @@ async fn run_embedded(
             open::keep_added_rows(&dirs.sinks, &config.job.out, &watch)?;
             requester = Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)?;
         };
-        if interrupted {
+        if interrupted && !config.run.only_reads {
             (worked.end, worked.already_finished) = (End::Stopped, false);
         }
         let ended = Ended { worked, started };

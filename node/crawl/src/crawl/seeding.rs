@@ -2,7 +2,9 @@
 //! that earlier runs gave up.
 
 use anyhow::{Context as _, bail};
+use dolomedes_document::url::route;
 use dolomedes_document::url::{CanonicalRules, canonicalize, scope::Scope};
+use dolomedes_options::redact;
 use dolomedes_raft::command::{Command, NewMessage, QueueId, QueueState, Reply, repeat::Repeat};
 use tokio::sync::mpsc;
 
@@ -46,7 +48,14 @@ pub(super) async fn add_seeds(
     watch: &Watch,
 ) -> anyhow::Result<()> {
     let canonical = CanonicalRules::for_options(config.job.keep_tracking, config.job.sort_query);
+    let has_warned = std::sync::atomic::AtomicBool::new(config.render.is_enabled);
     let message = |url| {
+        if route::of(&url).is_some() && !has_warned.swap(true, std::sync::atomic::Ordering::Relaxed) {
+            watch.notify(format!(
+                "warning: only a browser reads the route after # in a seed such as {}, so seeds that differ only there are one page; pass --render always",
+                redact::url_and_query(url.as_str())
+            ));
+        }
         crate::seeds::spelled_message(
             url,
             &canonical,

@@ -330,6 +330,16 @@ impl Stages {
             );
             draft.diagnostics.warn("actions", text);
             self.reporter.stats().count_actions(pattern.clone(), 1);
+            if self
+                .extractor
+                .current()
+                .is_some_and(|it| it.rules.expects_item(&plan.work.url, plan.request()))
+            {
+                let cause = format!(
+                    "a rule wants this page, but it was not requested, because two links like {pattern} have behaved like actions"
+                );
+                draft.diagnostics.lose(Kind::Withheld, cause);
+            }
             return Some(Finding::new(End::Refused(ErrorCode::Action), None));
         }
         if self.is_host_reserved(plan, draft) {

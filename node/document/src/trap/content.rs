@@ -41,6 +41,8 @@ fn words<'a>(html: &'a str, mut each: impl FnMut(Word<'a>)) {
     visible(html, |found| {
         let (kind, tag, text) = match found {
             Part::Tag(tag) if is_named(tag, &MEDIA) => (Kind::Media, "media", tag),
+            // A picture may be the background of any element.
+            Part::Tag(tag) if tag.len() > 16 && tag.contains("url(") => (Kind::Media, "media", tag),
             Part::Tag(tag) => {
                 is_in_link = is_named(tag, &["a"]) || is_in_link && !is_named(tag, &["/a"]);
                 last_tag = tag;

@@ -249,7 +249,13 @@ impl<'a> Parts<'a> {
         is_one_of(VERBS, self.name)
             || self.is_below(CARTS) && is_one_of(CART_VERBS, self.name)
             || is_one_of(AMBIGUOUS_VERBS, self.name) && (self.is_after_id() || self.has_parameter("id"))
+            || is_one_of(AMBIGUOUS_VERBS, self.name) && self.is_before_id && self.has_way_back()
             || is_call && (is_verb_phrase(self.name) || is_compound(self.name))
+    }
+
+    /// Whether a parameter names a page of the site, to which an action would return.
+    fn has_way_back(&self) -> bool {
+        self.query.iter().any(|(name, value)| value.starts_with('/') && !is_one_of(ROUTE_PARAMETERS, name))
     }
 
     /// As in `/users/delete/alice`.
@@ -370,7 +376,8 @@ mod tests {
             /userDelete?user_id=3 /?add-to-cart=7 /cart?remove_item=af /p/7?_method=PUT /account/delete-account
             /index.php?topic=1;sa=lock /?action=%64elete /a.pdf?action=delete /cart/delete/id/4/
             /users/delete/alice /files/delete/a.pdf /orders/cancel/ORD-1 /?r=post/delete&id=1 /?q=node/1/delete
-            /?page=delete&id=7 /?del=7 /cart/add?id=1 /cart/clear /todo/3/complete";
+            /?page=delete&id=7 /?del=7 /cart/add?id=1 /cart/clear /todo/3/complete
+            /alerts/cancel/4/?next=/accounts/ /topics/watch/9?return_to=%2Fforum";
         let tokens = "/a?_wpnonce=1 /a?csrfKey=1 /a.php?sesskey=x /a?authenticity_token=x /a?_token=x
             /?0123456789abcdef0123456789abcdef=1 /w?token=1f%2B%5C /run?token=Zk3_9aQpLm2XvB7nRt5w /add/form_key/x/
             /viewforum.php?hash=1a2b3c4d&mark=topics";

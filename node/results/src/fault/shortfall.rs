@@ -27,6 +27,8 @@ pub enum Kind {
     Links,
     /// The scope has refused a request that a function has built.
     OutOfScope,
+    /// A trial has stopped the pattern of a page that a rule wants.
+    Withheld,
     /// A sitemap is unreadable, in whole or in part.
     Sitemap,
     /// The browser's page may lack content.
@@ -90,6 +92,7 @@ impl Kind {
             Self::Page(code) => return code.text(),
             Self::Links => "links_dropped",
             Self::OutOfScope => "request_out_of_scope",
+            Self::Withheld => "pages_withheld",
             Self::Sitemap => "sitemap_unreadable",
             Self::Rendering => "render_incomplete",
             Self::Extraction => "extraction",
@@ -124,6 +127,7 @@ impl Kind {
             Self::Page(code) => describe(code).1,
             Self::Links => "add the missing URLs or the site's sitemap as seeds",
             Self::OutOfScope => "start over with --scope any --fresh (or --exclude it)",
+            Self::Withheld => "if such links only read, pass --follow-action REGEX (or else --exclude them)",
             Self::Sitemap => "have the site repair it (a new crawl can use seeds and --no-sitemaps)",
             Self::Rendering => "inspect it with `dolomedes fetch --render always`",
             Self::Extraction => "inspect it with `dolomedes fetch --body` (or --exclude it)",

@@ -53,7 +53,11 @@ impl SkipReason {
                 "it matches no --include",
                 "add it as a seed, or start over with another --include",
             ],
-            Self::Exclude => ["exclude", "it matches an --exclude", "start over without that --exclude"],
+            Self::Exclude => [
+                "exclude",
+                "it matches an --exclude, or `exclude` in the rules",
+                "start over without that --exclude, or edit the rules and refresh",
+            ],
             Self::Depth => [
                 "depth",
                 "it is deeper than --max-depth",

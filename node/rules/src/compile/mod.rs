@@ -61,6 +61,7 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
         "locale",
         "start",
         "sitemaps",
+        "exclude",
         "args",
         "requests",
     ])?;
@@ -73,6 +74,11 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
         scope.needs_version_4();
     }
     scope.extended_if(file.get("start").or(file.get("sitemaps")).is_some());
+    let mut excluded = Filter::default();
+    for pattern in file.list_at("exclude")? {
+        excluded.urls.push(pattern.compile(|text| scope.patterns.compile(&generalize(text)))?);
+        scope.findings.borrow_mut().needs_version_6 = true;
+    }
     let names = PAGE_NAMES.map(str::to_owned);
     let mut start = scope.with_names(&names[..2]).starts(file.list_at("start")?)?;
     let mut rules: Vec<Rule> = Vec::new();
@@ -106,6 +112,7 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
             2
         },
         follow_only,
+        excluded,
         sitemaps: file.flag_at("sitemaps")?,
         headers,
         projection,

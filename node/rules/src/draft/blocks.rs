@@ -22,6 +22,8 @@ const MAX_ANCESTORS: usize = 5;
 /// A larger element is a section of the page. A node counts as 1, and so do [`BYTES_PER_NODE`] of text.
 const MAX_SIZE: usize = 600;
 const BYTES_PER_NODE: usize = 16;
+/// A carousel shows a selection, so even a much smaller list beside it is more likely the page's own.
+const CAROUSEL_DIVISOR: usize = 8;
 /// Bytes of text below which a page with scripts is a shell.
 const SHELL_TEXT: usize = 200;
 
@@ -29,13 +31,15 @@ const SHELL_TEXT: usize = 200;
 struct Group<'a> {
     parent: usize,
     class: Option<&'a str>,
+    /// Tells blocks without a class from others in a like place.
+    heading: Option<&'a str>,
     members: Vec<(Element<'a>, usize)>,
 }
 
 struct Survey<'a> {
     groups: Vec<Group<'a>>,
-    /// The index of a group, by the group of its parents, its tag and its class.
-    index: HashMap<(usize, &'a str, Option<&'a str>), usize>,
+    /// The index of a group, by the group of its parents, its tag, its class and its heading.
+    index: HashMap<(usize, &'a str, Option<&'a str>, Option<&'a str>), usize>,
     /// The elements around the main content, whatever their classes say.
     wrappers: HashSet<NodeId>,
 }
@@ -55,6 +59,7 @@ pub(super) fn rule<'a>(document: &'a Document<'a>) -> Option<Rule> {
         let samples: Vec<_> = group.blocks().map(|(block, _)| block).take(SAMPLES).collect();
         let parts = parts::varying(document, &samples);
         let score = parts::weight(&parts) * group.blocks().count() / samples.len();
+        let score = if is_in_carousel(samples[0]) { score.div_ceil(CAROUSEL_DIVISOR) } else { score };
         (score, group, samples, parts)
     });
     // Of a block and its wrapper, the one with a class wins.
@@ -108,12 +113,18 @@ impl<'a> Survey<'a> {
             let class = css::classes(child).min_by_key(|class| Reverse(counts.get(class)));
             let class =
                 class.filter(|class| !matches!(tag, "li" | "tr") || counts.get(class) >= Some(&MIN_BLOCKS));
+            let has_generated_class =
+                class.is_none() && tag == "li" && attribute(child.value(), "class").is_some();
+            let heading = has_generated_class.then(|| heading_in(child)).flatten();
             let new = self.groups.len();
             // Each table has its own columns.
-            let at =
-                if tag == "table" { new } else { *self.index.entry((parent, tag, class)).or_insert(new) };
+            let at = if tag == "table" {
+                new
+            } else {
+                *self.index.entry((parent, tag, class, heading)).or_insert(new)
+            };
             if at == new {
-                self.groups.push(Group { parent, class, members: Vec::new() });
+                self.groups.push(Group { parent, class, heading, members: Vec::new() });
             }
             let inner = self.visit(child, at);
             self.groups[at].members.push((child, inner));
@@ -129,6 +140,7 @@ impl<'a> Survey<'a> {
         if first.parent().is_some_and(|parent| parent.children().any(is_header_row)) {
             own += ":has(td)";
         }
+        own.extend(group.heading.map(|heading| format!(":has({heading})")));
         let mut options = Vec::from_iter(group.class.map(|_| own.clone()));
         for by_position in [false, true] {
             let (mut selector, mut outer) = (own.clone(), group);
@@ -166,6 +178,18 @@ impl<'a> Survey<'a> {
         }
         best.map(|(_, option)| option)
     }
+}
+
+fn heading_in<'a>(block: Element<'a>) -> Option<&'a str> {
+    block.descendants().take(MAX_SIZE).map(|it| tag(it.value())).find(|tag| parts::is_heading(tag))
+}
+
+fn is_in_carousel(block: Element<'_>) -> bool {
+    std::iter::once(block).chain(block.ancestors()).take(MAX_ANCESTORS).any(|it| {
+        let classes = attribute(it.value(), "class").unwrap_or_default().split_ascii_whitespace();
+        attribute(it.value(), "aria-roledescription").is_some_and(|role| matches!(role, "carousel" | "slide"))
+            || classes.map(name).any(|class| mentions(&class, "carousel slider slide swiper slick splide"))
+    })
 }
 
 pub(super) fn is_header_row(element: Element<'_>) -> bool {

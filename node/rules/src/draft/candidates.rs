@@ -1,5 +1,7 @@
 //! Proposes selectors for a known value, the sturdiest first. [`super::trial`] finds out which of them work.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::Value;
 
 use super::css::{self, Element};
@@ -15,6 +17,9 @@ use crate::values::collapse_whitespace;
 const MAX_PLACES: usize = 12;
 const MAX_ENCLOSING: usize = 3;
 const MAX_ANCESTORS: usize = 8;
+/// The selectors that are tried for one repeated block, and for all.
+const MAX_LIST_SELECTORS: usize = 10;
+const MAX_LIST_SEARCHES: usize = 60;
 /// Bytes of a label, of the text around a value, and of the start by which a long text is found.
 const MAX_LABEL: usize = 40;
 const MAX_NEEDLE: usize = 60;
@@ -48,6 +53,17 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
+    /// Makes it start at the element that `scope` selects. Returns whether that is possible.
+    fn move_to(&mut self, scope: &str) -> bool {
+        let Some(css) = &mut self.css else { return false };
+        let plain = quote(css);
+        *css = css
+            .strip_prefix(":scope")
+            .map_or_else(|| format!("{scope} {css}"), |rest| format!("{scope}{rest}"));
+        self.selector = self.selector.replacen(&plain, &quote(css), 1);
+        true
+    }
+
     /// The smallest is the best.
     pub(super) fn order(&self) -> (bool, bool, Rank, usize, String) {
         (self.rank >= Rank::Hidden, self.has_regex, self.rank, self.selector.len(), self.selector.clone())
@@ -254,8 +270,16 @@ pub(super) fn propose<'a>(
     for place in places(document, root, wanted) {
         for_place(place, root, wanted, &mut all);
     }
+    if all.is_empty()
+        && let Some(tail) = css::tail(root)
+    {
+        for place in places(document, tail, wanted) {
+            for_place(place, tail, wanted, &mut all);
+        }
+        all.retain_mut(|candidate| candidate.move_to(&format!(":scope + {}", css::step(tail, None))));
+    }
     all.sort_by_cached_key(Candidate::order);
-    let mut seen = std::collections::HashSet::new();
+    let mut seen = HashSet::new();
     all.retain(|it| seen.insert(it.selector.clone()));
     all
 }
@@ -439,6 +463,7 @@ pub(super) fn propose_each<'a>(
         }
     }
     let Some(root) = document.as_html(root) else { return all };
+    let mut searches = HashMap::new();
     for place in places(document, root, wanted) {
         for block in std::iter::once(place.element).chain(place.element.ancestors()).take(MAX_ANCESTORS) {
             let siblings = || {
@@ -447,18 +472,30 @@ pub(super) fn propose_each<'a>(
                     .into_iter()
                     .flat_map(css::children)
                     .filter(|it| tag(it.value()) == tag(block.value()))
+                    // The second row of an entry is no entry.
+                    .filter(|it| {
+                        css::tail(block).is_none() || css::classes(*it).next() == css::classes(block).next()
+                    })
             };
-            if siblings().count() < 2 {
+            let count = siblings().count();
+            if count < 2 {
                 continue;
             }
             let mut selectors = css_selectors(block, root);
             selectors.retain(|(_, css)| !css.contains(":nth"));
             selectors.sort_by_key(|(rank, css)| (*rank, css.len()));
+            selectors.dedup();
+            selectors.truncate(MAX_LIST_SELECTORS);
             let mut fitting = Vec::new();
             for (_, css) in selectors {
-                let matches = css::select(document, root, &css);
-                let missed = siblings().filter(|it| !matches.contains(it)).count();
-                if matches.contains(&block) && 2 * missed < siblings().count() {
+                if searches.len() >= MAX_LIST_SEARCHES && !searches.contains_key(&css) {
+                    continue;
+                }
+                let search =
+                    || HashSet::<_>::from_iter(css::select(document, root, &css).iter().map(|it| it.id()));
+                let matches = searches.entry(css.clone()).or_insert_with(search);
+                let missed = siblings().filter(|it| !matches.contains(&it.id())).count();
+                if matches.contains(&block.id()) && 2 * missed < count {
                     fitting.push((missed, css));
                 }
             }
@@ -468,7 +505,7 @@ pub(super) fn propose_each<'a>(
             all.extend(fitting.iter().take(3).chain(partial).map(|(_, css)| format!("css: {}", quote(css))));
         }
     }
-    let mut seen = std::collections::HashSet::new();
+    let mut seen = HashSet::new();
     all.retain(|it| seen.insert(it.clone()));
     all
 }

@@ -17,6 +17,8 @@ pub(super) type Counts<'a> = HashMap<&'a str, usize>;
 /// Classes of an element that are read, and bytes of each.
 const MAX_CLASSES: usize = 16;
 const MAX_CLASS: usize = 48;
+/// The nodes between two entries that have no wrapper.
+const MAX_GAP: usize = 16;
 /// The first words of the classes that tell a state, a look or a generated style.
 const UNSTABLE: &str = "active selected current odd even first last is has js hidden visible open disabled featured instock \
                         outofstock lazy lazyload loaded css sc jsx svelte ng col flex grid clearfix pull float font bg \
@@ -37,6 +39,28 @@ pub(super) fn is_stable(class: &str) -> bool {
 pub(super) fn classes(element: Element<'_>) -> impl Iterator<Item = &str> {
     let all = attribute(element.value(), "class").unwrap_or_default().split_ascii_whitespace();
     all.take(MAX_CLASSES).filter(|class| is_stable(class))
+}
+
+/// The language that the page declares, if numbers can be read in it.
+pub(super) fn language<'a>(root: Element<'a>) -> Option<&'a str> {
+    let declared = root.children().find_map(|it| attribute(it.value(), "lang"));
+    declared.filter(|language| crate::convert::Locale::parse(language).is_ok())
+}
+
+/// The element behind a block that belongs to the same entry, such as the second row of a story or the `dd` of a `dt`.
+pub(super) fn tail(block: Element<'_>) -> Option<Element<'_>> {
+    let kind = |it: Element<'_>| (tag(it.value()).to_owned(), classes(it).next().map(str::to_owned));
+    if !matches!(tag(block.value()), "tr" | "dt" | "h2" | "h3" | "h4" | "h5") {
+        return None;
+    }
+
+    // An entry with a wrapper has its heading to itself.
+    let mut siblings = block.prev_siblings().take(MAX_GAP).chain(block.next_siblings().take(MAX_GAP));
+    let is_repeated = siblings.any(|it| kind(it) == kind(block));
+    block
+        .next_siblings()
+        .find(|it| it.value().is_element())
+        .filter(|next| is_repeated && kind(*next) != kind(block))
 }
 
 pub(super) fn count_classes<'a>(elements: impl Iterator<Item = Element<'a>>) -> Counts<'a> {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{
-    candidates::{self, Rank, Wanted, is_same, names_former},
+    candidates::{self, Candidate, Rank, Wanted, is_same, names_former},
     next,
     outline::{self, Field, Rule, quote},
     trial::{MAX_CANDIDATES, Trial, is_missing, with_root},
@@ -11,7 +11,6 @@ use super::{
 use crate::{
     Page, RuleSet,
     convert::{Locale, Type},
-    html::attribute,
     values::collapse_whitespace,
 };
 
@@ -20,6 +19,8 @@ pub(super) const STRUCK_OUT: &str = "del, s, strike, del *, s *, strike *";
 const MIN_BLOCKS: usize = 3;
 /// Selectors of blocks that are tried.
 const MAX_LISTS: usize = 12;
+/// Selectors of a field that are tried at a time.
+const BATCH: usize = 20;
 
 /// One way to read an example.
 struct Reading {
@@ -41,8 +42,16 @@ impl Reading {
     }
 }
 
+/// Whether digits name something, so that those of other items may begin with 0. Few counts are as long as a barcode.
+pub(super) fn is_code(name: &str, text: &str) -> bool {
+    const NAMES: &str = "sku code barcode ean upc gtin isbn issn mpn zip postcode plz phone tel fax";
+    const MIN_DIGITS: usize = 8;
+    let is_long = text.len() >= MIN_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
+    !names_amount(name) && (is_long || outline::mentions(&outline::name(name), NAMES))
+}
+
 /// The types that an example may have, the likeliest first.
-fn readings(example: &str, page: &Page<'_>, language: Option<&str>) -> Vec<Reading> {
+fn readings(name: &str, example: &str, page: &Page<'_>, language: Option<&str>) -> Vec<Reading> {
     let mut typed = None;
     if let Ok(number) = example.parse::<serde_json::Number>() {
         typed = Some((number.into(), ("number", Type::Number)));
@@ -63,7 +72,8 @@ fn readings(example: &str, page: &Page<'_>, language: Option<&str>) -> Vec<Readi
             all.push(Reading { value: Value::clone(&value), kind: Some(kind), locale });
         }
     }
-    all.push(Reading { value: collapse_whitespace(example).into(), kind: None, locale: None });
+    let text = Reading { value: collapse_whitespace(example).into(), kind: None, locale: None };
+    all.insert(if is_code(name, example) { 0 } else { all.len() }, text);
     all
 }
 
@@ -84,7 +94,7 @@ pub(super) fn names_amount(name: &str) -> bool {
     outline::mentions(&outline::name(name), "price cost amount preis prix precio")
 }
 
-fn without_struck_out(candidate: &candidates::Candidate) -> candidates::Candidate {
+fn without_struck_out(candidate: &Candidate) -> Candidate {
     let mut guarded = candidate.clone();
     if let Some(css) = &mut guarded.css {
         let plain = quote(css);
@@ -104,7 +114,7 @@ fn reads_address(selector: &str) -> bool {
 }
 
 /// The CSS of the candidates that match more than once on the page.
-fn repeated(page: &Page<'_>, candidates: &[candidates::Candidate]) -> Vec<String> {
+fn repeated(page: &Page<'_>, candidates: &[Candidate]) -> Vec<String> {
     let found = with_root(page, |document, root| {
         let root = document.as_html(&root)?;
         let all = candidates.iter().filter_map(|candidate| candidate.css.clone());
@@ -119,6 +129,8 @@ struct Found {
     rank: Rank,
     /// The items in which it has a value.
     filled: usize,
+    /// Whether it takes a struck-out value only if the field is meant to.
+    is_sound: bool,
 }
 
 /// A rule whose fields have the values of `examples` on `page`. It avoids what is struck out on the `others`.
@@ -127,15 +139,17 @@ pub(super) fn from_examples(
     examples: &[(String, String)],
     others: &[Page<'_>],
 ) -> Result<Rule, String> {
-    let language = with_root(page, |document, root| {
-        let declared = document.as_html(&root)?.children().find_map(|it| attribute(it.value(), "lang"));
-        declared.filter(|language| Locale::parse(language).is_ok()).map(str::to_owned)
-    });
+    let language =
+        with_root(page, |document, root| super::css::language(document.as_html(&root)?).map(str::to_owned));
     let language =
         language.ok_or("the page is neither HTML nor JSON; write `xpath` rules (see docs/extraction.md)")?;
     let mut wanted = Vec::new();
     for (name, text) in examples {
-        wanted.push(Example { name, others, readings: readings(text.trim(), page, language.as_deref()) });
+        wanted.push(Example {
+            name,
+            others,
+            readings: readings(name, text.trim(), page, language.as_deref()),
+        });
     }
     let single: Vec<_> = wanted.iter().map(|example| find(page, None, 0, example)).collect();
     let mut rule = Rule { name: "item".into(), comment: "From your examples.".into(), ..Rule::default() };
@@ -145,7 +159,8 @@ pub(super) fn from_examples(
             || found.field.selector.contains("h1")
             || found.rank == Rank::Label && !found.field.selector.contains("//td[")
     };
-    match list(page, &wanted).filter(|_| !single.iter().flatten().any(is_of_page)) {
+    let may_be_list = !single.iter().flatten().any(is_of_page);
+    match may_be_list.then(|| list(page, &wanted)).flatten() {
         Some((each, found)) => {
             rule.each = Some(each);
             rule.follow =
@@ -191,12 +206,11 @@ fn beyond_heading(fields: &[Field]) -> Option<String> {
 fn list(page: &Page<'_>, examples: &[Example<'_>]) -> Option<(String, Vec<Found>)> {
     let readings = &examples.first()?.readings;
     let lists = with_root(page, |document, root| {
-        readings
-            .iter()
-            .flat_map(|it| candidates::propose_each(document, &root, &it.wanted()))
-            .collect::<Vec<_>>()
+        let lists = readings.iter().flat_map(|it| candidates::propose_each(document, &root, &it.wanted()));
+        Vec::from_iter(lists.take(MAX_LISTS))
     });
-    for each in lists?.into_iter().take(MAX_LISTS) {
+    let mut seen = std::collections::HashSet::new();
+    for each in lists?.into_iter().filter(|each| seen.insert(each.clone())) {
         let Some(trial) = Trial::new("", Some(&each), &["template: x".to_owned()]) else { continue };
         let blocks = with_root(page, |document, root| {
             let scopes = trial.scopes(document, root);
@@ -206,7 +220,8 @@ fn list(page: &Page<'_>, examples: &[Example<'_>]) -> Option<(String, Vec<Found>
                     .iter()
                     .any(|it| !candidates::propose(document, scope, &it.wanted()).is_empty())
             };
-            (scopes.len(), scopes.iter().position(|scope| examples.iter().all(|example| has(scope, example))))
+            let block = || scopes.iter().position(|scope| examples.iter().all(|example| has(scope, example)));
+            (scopes.len(), (scopes.len() >= MIN_BLOCKS).then(block).flatten())
         });
         let Some((count @ MIN_BLOCKS.., Some(block))) = blocks else { continue };
         let found: Option<Vec<_>> =
@@ -232,60 +247,86 @@ fn find(page: &Page<'_>, each: Option<&str>, block: usize, example: &Example<'_>
         if example.is_amount() {
             candidates.retain(|candidate| !reads_address(&candidate.selector));
         }
-        if example.is_amount() && !names_former(example.name) {
-            // With this, the sturdy selectors no longer lose to positions that happen to avoid a former price.
-            let guarded = Vec::from_iter(candidates.iter().map(without_struck_out));
-            candidates.splice(..0, guarded);
-        }
-        candidates.truncate(MAX_CANDIDATES);
-        let mut fields = Vec::new();
-        for candidate in &candidates {
-            let is_json = candidate.selector.contains("json: ");
-            let options = Reading {
-                locale: reading.locale.clone().filter(|_| !is_json),
-                value: Value::Null,
-                ..*reading
-            }
-            .options();
-            fields.push(format!("{}{options}", candidate.selector));
-        }
-        let Some(trial) = Trial::new("", each, &fields) else { continue };
-        let rows = trial.rows(page);
-        let repeated = repeated(page, &candidates);
-        let mut is_former = trial.selects_former(page, &candidates);
-        for other in example.others {
-            for (known, found) in is_former.iter_mut().zip(trial.selects_former(other, &candidates)) {
-                *known |= found;
+
+        // Each one searches the whole page, so the later ones are tried only if they are needed.
+        let mut fallback = None;
+        for batch in candidates.chunks(BATCH).take(if each.is_some() { 2 } else { MAX_CANDIDATES / BATCH }) {
+            match best_of(batch.to_vec(), page, (each, block), example, reading) {
+                Some(found) if found.is_sound => return Some(found),
+                found => fallback = fallback.or(found),
             }
         }
-        // Where the page's own amount is missing, such a selector would take that of a related product.
-        let is_loose = |at: usize| {
-            let candidate = &candidates[at];
-            each.is_none()
-                && example.is_amount()
-                && (candidate.rank >= Rank::Hidden
-                    || candidate
-                        .css
-                        .as_ref()
-                        .is_some_and(|css| repeated.contains(css) || css.contains(" > ")))
-        };
-        let filled = |at: usize| rows.iter().filter(|row| !is_missing(&row[at])).count();
-        let fitting = (0..fields.len())
-            .filter(|at| rows.get(block).is_some_and(|row| is_same(&row[*at], &reading.value)));
-        let order = |at: &usize| {
-            (is_former[*at] != names_former(example.name), std::cmp::Reverse(filled(*at)), is_loose(*at), *at)
-        };
-        if let Some(best) = fitting.min_by_key(order) {
-            let selector = fields.swap_remove(best);
-            let field = Field {
-                name: example.name.to_owned(),
-                selector,
-                sample: reading.value.to_string(),
-                is_amount: example.is_amount(),
-                ..Field::default()
-            };
-            return Some(Found { field, rank: candidates[best].rank, filled: filled(best) });
+        if fallback.is_some() {
+            return fallback;
         }
     }
     None
+}
+
+fn best_of(
+    mut candidates: Vec<Candidate>,
+    page: &Page<'_>,
+    (each, block): (Option<&str>, usize),
+    example: &Example<'_>,
+    reading: &Reading,
+) -> Option<Found> {
+    if example.is_amount() && !names_former(example.name) {
+        // With this, the sturdy selectors no longer lose to positions that happen to avoid a former price.
+        let guarded = Vec::from_iter(candidates.iter().map(without_struck_out));
+        candidates.splice(..0, guarded);
+    }
+    let keys_of = |candidate: &Candidate| {
+        let locale = reading.locale.clone().filter(|_| !candidate.selector.contains("json: "));
+        format!("{}{}", candidate.selector, Reading { locale, value: Value::Null, ..*reading }.options())
+    };
+    let trial = Trial::new("", each, &Vec::from_iter(candidates.iter().map(keys_of)))?;
+    let rows = trial.rows(page);
+
+    let mut fitting = Vec::new();
+    let mut filled = Vec::new();
+    for (at, candidate) in candidates.into_iter().enumerate() {
+        if is_same(&rows.get(block)?[at], &reading.value) {
+            fitting.push(candidate);
+            filled.push(rows.iter().filter(|row| !is_missing(&row[at])).count());
+        }
+    }
+
+    let mut repeated = Vec::new();
+    let mut is_former = vec![false; fitting.len()];
+    if !fitting.is_empty() && (example.is_amount() || reading.value.is_number() || names_former(example.name))
+    {
+        repeated = if each.is_none() { self::repeated(page, &fitting) } else { repeated };
+        for page in std::iter::once(page).chain(example.others) {
+            for (known, found) in is_former.iter_mut().zip(trial.selects_former(page, &fitting)) {
+                *known |= found;
+            }
+        }
+    }
+
+    let order = |at: &usize| {
+        let Candidate { selector, rank, css, .. } = &fitting[*at];
+        // Declared data may keep the list price during a sale.
+        let is_unseen = selector.contains("json: ") || selector.contains("attr: ") || *rank > Rank::Context;
+        // Where the page's own amount is missing, such a selector would take that of a related product.
+        let is_loose = each.is_none()
+            && (*rank >= Rank::Hidden
+                || css.as_ref().is_some_and(|css| repeated.contains(css) || css.contains(" > ")));
+        let is_wrong_price = is_former[*at] != names_former(example.name);
+        (
+            is_wrong_price,
+            std::cmp::Reverse(filled[*at]),
+            example.is_amount() && is_unseen,
+            example.is_amount() && is_loose,
+            *at,
+        )
+    };
+    let best = (0..fitting.len()).min_by_key(order)?;
+    let field = Field {
+        name: example.name.to_owned(),
+        selector: keys_of(&fitting[best]),
+        sample: reading.value.to_string(),
+        is_amount: example.is_amount(),
+        ..Field::default()
+    };
+    Some(Found { field, rank: fitting[best].rank, filled: filled[best], is_sound: !order(&best).0 })
 }

@@ -4,16 +4,20 @@ mod blocks;
 mod candidates;
 mod css;
 mod json;
+mod key;
 mod learn;
 mod next;
 mod outline;
+mod own;
 mod parts;
 pub(crate) mod repair;
 mod rewrite;
+mod rows;
 mod sampling;
 pub(crate) mod spider;
 mod trial;
 mod typed;
+mod views;
 
 use self::outline::{Field, Rule};
 use crate::{
@@ -25,12 +29,13 @@ use crate::{
 
 /// Blocks or objects from which the fields of a rule are chosen.
 const SAMPLES: usize = 32;
-/// Extractions of the page. A field loses its type after one and is dropped after another.
-const MAX_TRIALS: usize = 5;
+/// Extractions of the page. A field that fails loses its locale, then its type, and is then dropped.
+const MAX_TRIALS: usize = 6;
 
 /// Rules that give items on `page`, or why there are none.
 fn from_structure(page: &Page<'_>) -> Result<Vec<Rule>, String> {
     let (mut rules, advice) = propose(page)?;
+    rules.iter_mut().for_each(|rule| rows::follow_spans(rule, page));
     for _ in 0..MAX_TRIALS {
         rules.retain(|rule| {
             (!rule.fields.is_empty() || rule.extract.is_some())
@@ -46,7 +51,7 @@ fn from_structure(page: &Page<'_>) -> Result<Vec<Rule>, String> {
             rule.fields.retain_mut(|field| {
                 let works = check(field, &items);
                 is_settled &= works;
-                works || field.kind.take().is_some()
+                works || field.locale.take().is_some() || field.kind.take().is_some()
             });
         }
         if is_settled {
@@ -71,6 +76,7 @@ fn check(field: &mut Field, items: &[&Item]) -> bool {
     });
     let Some(sample) = sample else { return false };
     field.sample = sample;
+    field.failure.take_if(|_| field.kind.is_some());
     true
 }
 

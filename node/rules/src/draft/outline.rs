@@ -25,8 +25,12 @@ pub(super) struct Rule {
     pub when: Option<String>,
     /// The regex for the URLs of its pages.
     pub url: Option<String>,
-    /// The field that identifies an item.
-    pub key: Option<String>,
+    /// The fields that identify an item.
+    pub key: Vec<String>,
+    /// The regexes for the links that lead only to other views of its items.
+    pub views: Vec<String>,
+    /// What the user should check.
+    pub doubts: Vec<String>,
     /// Whether the crawl follows nothing but its pagination.
     pub is_listing: bool,
 }
@@ -39,6 +43,8 @@ pub(super) struct Field {
     pub kind: Option<&'static str>,
     /// Whether numbers are written as in JSON, whatever the page's language.
     pub is_json: bool,
+    /// The language in which the page writes numbers.
+    pub locale: Option<String>,
     pub sample: String,
     /// Whether it is a quantity such as a price.
     pub is_amount: bool,
@@ -49,7 +55,15 @@ pub(super) struct Field {
 pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
     let rules = Vec::from_iter(rules);
     let scope = if rules.iter().any(|rule| rule.is_listing) { FOLLOW_ONLY } else { "" };
-    let mut out = format!("{HEADER}{scope}rules:");
+    let mut out = format!("{HEADER}{scope}");
+    let views = Vec::from_iter(rules.iter().flat_map(|rule| &rule.views).map(|pattern| quote(pattern)));
+    if !views.is_empty() {
+        out += &format!(
+            "# These links lead only to other views of an item or a listing.\nexclude:\n  - {}\n",
+            views.join("\n  - ")
+        );
+    }
+    out += "rules:";
     for rule in rules {
         out += &format!("\n  # {}\n  - name: {}\n", comment(&rule.comment), word(&rule.name));
         if let Some(url) = &rule.url {
@@ -67,10 +81,12 @@ pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
             out.extend(field.all.then_some(", all: true"));
             out.extend(field.kind.map(|kind| format!(", type: {kind}")));
             out.extend((field.is_json && field.kind == Some("number")).then_some(", locale: en"));
+            out.extend(field.locale.iter().map(|locale| format!(", locale: {}", quote(locale))));
             out += &format!("}}  # {}\n", comment(field.failure.as_ref().unwrap_or(&field.sample)));
         }
-        if let Some(key) = &rule.key {
-            out += &format!("    key: [{}]  # One item for each value.\n", word(key));
+        if !rule.key.is_empty() {
+            let names = Vec::from_iter(rule.key.iter().map(|name| word(name)));
+            out += &format!("    key: [{}]  # One item for each value.\n", names.join(", "));
         }
         if let Some(condition) = &rule.when {
             out += &format!("    when: {}  # Other pages give no item.\n", quote(condition));
@@ -78,6 +94,13 @@ pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
         out.extend(rule.follow.iter().map(|link| format!("    follow: [{{{link}}}]  # The next page.\n")));
     }
     out
+}
+
+/// The CSS of a selector that begins with some, and its further keys.
+pub(super) fn split_css(selector: &str) -> Option<(&str, &str)> {
+    let (css, options) = selector.strip_prefix("css: '")?.split_once('\'')?;
+    // A doubled quote is a part of the CSS.
+    (!options.starts_with('\'')).then_some((css, options))
 }
 
 /// Whether YAML or a terminal would treat the character as anything but text.

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 
 use super::blocks::is_header_row;
+use super::candidates::is_former;
 use super::css::{self, Counts, Element};
+use super::learn::is_code;
 use super::outline::{Field, MAX_FIELDS, mentions, name, quote};
 use crate::content::tag;
 use crate::convert;
@@ -59,9 +61,14 @@ pub(super) fn varying<'a>(document: &'a Document<'a>, blocks: &[Element<'a>]) ->
         block: 0,
         counts: Counts::new(),
     };
+    let has_tails = blocks.iter().all(|block| css::tail(*block).is_some());
     for block in blocks {
         walk.counts = css::count_classes(block.descendants());
         walk.visit(*block, &mut vec![":scope".into()], "", false);
+        if let Some(tail) = css::tail(*block).filter(|_| has_tails) {
+            walk.counts = css::count_classes(tail.descendants());
+            walk.visit(tail, &mut vec![format!(":scope + {}", css::step(tail, None))], "", false);
+        }
         walk.block += 1;
     }
     let mut kept: Vec<Part<'_>> = Vec::new();
@@ -171,6 +178,7 @@ pub(super) fn fields<'a>(
         part.role == Role::Text
             && parts.iter().any(|it| it.role == Role::Attribute("title") && it.steps.starts_with(&part.steps))
     };
+    let language = css::language(document.html().tree.root());
     let field = |part: &Part<'a>| {
         let (element, _) = part.values.iter().flatten().next()?;
         let finds_part = |css: &String| {
@@ -182,7 +190,9 @@ pub(super) fn fields<'a>(
                     .map_or(found.iter().all(is_blank), |(element, _)| found.first() == Some(element))
             })
         };
-        let mut suffixes = (0..part.steps.len()).rev().map(|start| part.steps[start..].join(" > "));
+        let mut suffixes = (0..if part.steps[0] == ":scope" { part.steps.len() } else { 1 })
+            .rev()
+            .map(|start| part.steps[start..].join(" > "));
         let css = suffixes.find(finds_part).unwrap_or_else(|| part.steps.join(" > "));
         let column = header.and_then(|header| column(document, header, *element));
         let (name, kind) = describe(part, *element, column);
@@ -193,6 +203,7 @@ pub(super) fn fields<'a>(
             selector: format!("css: {}{attr}", quote(&css)),
             all: part.repeats,
             kind,
+            locale: language.filter(|_| kind == Some("number")).map(str::to_owned),
             ..Field::default()
         })
     };
@@ -221,8 +232,11 @@ fn describe(part: &Part<'_>, element: Element<'_>, column: Option<String>) -> (S
         _ if is_title || part.role == Role::Attribute("title") => {
             return (column.unwrap_or("title".into()), None);
         }
+        _ if most(is_price) && is_former(element) => {
+            return (column.unwrap_or("former_price".into()), Some("number"));
+        }
         _ if most(is_price) => ("price", Some("number")),
-        _ if most(is_number) => ("number", Some("number")),
+        _ if most(is_number) && !part.texts().any(has_leading_zero) => ("number", Some("number")),
         _ if tag(element.value()) == "time" || most(|text| convert::date(text).is_some()) => {
             ("date", Some("date"))
         }
@@ -232,11 +246,14 @@ fn describe(part: &Part<'_>, element: Element<'_>, column: Option<String>) -> (S
     let is_own = part.steps.last().is_some_and(|step| step.contains(['.', '[']));
     let name = column.or(Some(label).filter(|label| !label.is_empty() && (is_own || fallback == "text")));
     let name = name.unwrap_or(fallback.into());
-    let kind = kind.filter(|_| !mentions(&name, "id sku code zip phone isbn version"));
+    let kind = kind.filter(|kind| {
+        !mentions(&name, "id version")
+            && (*kind != "number" || !part.texts().all(|text| is_code(&name, text)))
+    });
     (name, kind)
 }
 
-fn is_heading(tag: &str) -> bool {
+pub(super) fn is_heading(tag: &str) -> bool {
     matches!(tag.as_bytes(), [b'h', b'1'..=b'6'])
 }
 
@@ -256,10 +273,15 @@ fn is_price(text: &str) -> bool {
         && text.contains(char::is_numeric)
 }
 
-/// Digits with a leading zero are a code, and many digits are an id.
+/// Such digits are a code, and so are the others in their column.
+fn has_leading_zero(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])
+}
+
+/// Many digits are an id.
 fn is_number(text: &str) -> bool {
     let digits = text.trim_start_matches(['-', '+']);
-    !matches!(digits.as_bytes(), [] | [b'0', b'0'..=b'9', ..] | [.., b'.'])
+    !matches!(digits.as_bytes(), [] | [.., b'.'])
         && digits.len() <= 15
         && digits.chars().all(|c| c.is_ascii_digit() || matches!(c, '.' | ','))
         && convert::date(digits).is_none_or(|_| !digits.contains('.'))

@@ -9,6 +9,9 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::candidates::{self, Candidate, Wanted, is_same, names_former};
+use super::learn::STRUCK_OUT;
+use super::outline::{quote, split_css};
+use super::own;
 use super::rewrite::{self, flow};
 use super::trial::{MAX_CANDIDATES, Trial, is_missing, with_root};
 use crate::compile::SOURCE_KEYS;
@@ -161,7 +164,47 @@ impl<'l> Learner<'l> {
         for field in fields.into_iter().filter(|field| !self.works(field)) {
             outcomes.push((Some(&*field.name), self.learn(field)));
         }
+        self.rebind(&mut outcomes);
         outcomes
+    }
+
+    /// Binds the new selectors to the item's element, if the old ones were, and if that changes none of their values.
+    fn rebind(&self, outcomes: &mut [(Option<&'l str>, Outcome)]) {
+        let old_css = |field: &Field| self.field_yaml(field)?.get("css")?.json().as_str().map(str::to_owned);
+        let fields = Vec::from_iter(self.rule.written_fields());
+        let mut selectors = Vec::from_iter(fields.iter().map(|field| old_css(field)));
+        if self.each.is_some()
+            || !selectors.iter().flatten().any(|css| css.contains(":not(") && css.contains(" *"))
+        {
+            return;
+        }
+
+        let mut learnt = Vec::new();
+        for (name, outcome) in outcomes {
+            let (Some(at), Ok((keys, _))) =
+                (fields.iter().position(|field| Some(&*field.name) == *name), outcome)
+            else {
+                continue;
+            };
+            let guard = selectors[at]
+                .as_ref()
+                .is_some_and(|old| old.contains(STRUCK_OUT))
+                .then(|| format!(":not({STRUCK_OUT})"));
+            selectors[at] = split_css(keys).map(|(css, _)| css.to_owned() + &guard.unwrap_or_default());
+            learnt.push((at, keys));
+        }
+
+        let pages = Vec::from_iter(self.samples.iter().map(|sample| sample.page));
+        let selectors = Vec::from_iter(selectors.iter().map(Option::as_deref));
+        let Some(binding) = own::bind(&selectors, &pages[0], &pages[1..]) else { return };
+        for (at, keys) in learnt {
+            let (Some(css), Some((_, options))) = (&binding.selectors[at], split_css(keys)) else { continue };
+            let bound = format!("css: {}{options}", quote(css));
+            let Some(columns) = self.columns(None, &[keys.clone(), bound.clone()]) else { continue };
+            if columns.iter().all(|page| page[0] == page[1]) {
+                *keys = bound;
+            }
+        }
     }
 
     fn field_yaml(&self, field: &Field) -> Option<&'l Yaml> {
@@ -339,7 +382,8 @@ impl<'l> Learner<'l> {
             let (same, other) = (learnt.same + checked.same, learnt.other + checked.other);
             let is_clean = other == 0 || may_change && 100 * other <= (100 - MIN_AGREEMENT) * (same + other);
             if learnt.agrees() && checked.agrees() && is_clean {
-                fitting.push((std::cmp::Reverse(same), at, checked));
+                // A further value is often that of a related product, on a page that has none of its own.
+                fitting.push(((std::cmp::Reverse(same), other), at, checked));
             }
         }
         fitting.sort_by_key(|(same, at, _)| (*same, *at));

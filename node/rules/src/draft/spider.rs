@@ -1,6 +1,6 @@
 //! Makes a whole spider of the rules for one page: where they apply, what identifies an item, and which links are followed.
 
-use std::{collections::HashSet, fmt};
+use std::fmt;
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -8,16 +8,15 @@ use url::Url;
 
 use super::{
     candidates::names_former,
-    learn,
-    learn::STRUCK_OUT,
-    outline::{self, Field, Rule, mentions, quote},
-    sampling,
-    trial::{Trial, is_missing},
+    key::{self, are_identifiers},
+    learn::{self, STRUCK_OUT},
+    outline::{self, Field, Rule, mentions, quote, split_css},
+    own, rows, sampling,
+    trial::{Trial, is_missing, items},
+    views,
 };
 use crate::{Page, RuleSet, extract};
 
-/// The names of fields that identify an item.
-const IDENTIFIERS: [&str; 6] = ["id", "url", "link", "sku", "gtin", "isbn"];
 /// The link from an entry of a listing to its own page.
 const OWN_LINKS: [&str; 3] = [":is(h1, h2, h3, h4) a", "a:has(h1, h2, h3, h4)", "a:has(img)"];
 /// Directories that hold all pages of a kind. Any other may be one category of many.
@@ -34,6 +33,7 @@ pub struct Draft {
     pub tried: Vec<Tried>,
     /// What the user should check.
     pub warnings: Vec<String>,
+    is_listing: bool,
 }
 
 /// The result of a draft on one page.
@@ -63,7 +63,7 @@ impl fmt::Display for Tried {
 
 impl Draft {
     /// Drafts rules for `page`, whose fields have the values of `examples` if there are any. Call it again with the
-    /// [`samples`](Self::samples) as `others`. Needs the same stack as [`extract`].
+    /// [`samples`](Self::samples) and the [`more_samples`](Self::more_samples) as `others`. Needs the same stack as [`extract`].
     pub fn new(page: &Page<'_>, examples: &[(String, String)], others: &[Page<'_>]) -> Result<Self, String> {
         let mut rules = match examples {
             [] => super::from_structure(page)?,
@@ -71,23 +71,17 @@ impl Draft {
         };
         // A list beside the page's own subject, such as related products, is no listing.
         let is_listing = rules.iter().all(|rule| rule.each.is_some());
+        let pages = &[&[*page], others].concat();
         let mut warnings = Vec::new();
-        // A typed item has a key, and other pages give none.
-        for rule in rules.iter_mut().filter(|rule| rule.extract.is_none()) {
-            avoid_struck_out(rule, &[&[*page], others].concat());
-            if let Some(each) = &rule.each
-                && let Some(wider) = sampling::with_variants(each, page)
-            {
-                rule.each = Some(wider);
-            }
+        for rule in &mut rules {
             rule.is_listing = is_listing;
-            if !is_listing {
-                rule.url = url_pattern(rule, page, others);
+            // A typed item has a key, and other pages give none.
+            if rule.extract.is_none() {
+                complete(rule, pages, !examples.is_empty());
+            } else {
+                rule.views = views::of(rule, pages);
             }
-            if is_listing {
-                use_own_link(rule, page, !examples.is_empty());
-            }
-            rule.key = key(rule, page, others);
+            warnings.append(&mut rule.doubts);
         }
         if is_listing && rules.iter().all(|rule| rule.follow.is_none()) {
             warnings.push(
@@ -116,35 +110,80 @@ impl Draft {
             let next = extract(page, Some(&set), None).follow.into_iter().map(|link| link.url);
             next.filter(|url| url.origin() == page.url.origin()).take(1).collect()
         } else {
-            sampling::links(page)
+            sampling::first(page)
         };
-        Ok(Self { text, samples, tried, warnings })
+        Ok(Self { text, samples, tried, warnings, is_listing })
+    }
+
+    /// The pages that should be tried too, once the samples have been fetched as `others`.
+    pub fn more_samples(&self, page: &Page<'_>, others: &[Page<'_>]) -> Vec<Url> {
+        if self.is_listing { Vec::new() } else { sampling::second(page, others) }
     }
 }
 
-/// The data of the rule's items on a page.
-fn items(rule: &Rule, page: &Page<'_>) -> Vec<Value> {
-    let Ok(set) = RuleSet::parse(&outline::write([rule])) else { return Vec::new() };
-    extract(page, Some(&set), None).items.iter().map(|item| json!(item.data)).collect()
+/// Makes a rule for one page work on the whole site. `pages` begin with that one.
+fn complete(rule: &mut Rule, pages: &[Page<'_>], has_examples: bool) {
+    let (page, others) = (&pages[0], &pages[1..]);
+    if has_examples {
+        rows::follow_spans(rule, page);
+    }
+    avoid_struck_out(rule, pages);
+
+    let mut element = None;
+    match &rule.each {
+        Some(each) => rule.each = sampling::with_variants(each, page).or(rule.each.take()),
+        None => element = bind(rule, page, others),
+    }
+    if rule.is_listing {
+        use_own_link(rule, page, has_examples);
+    } else {
+        rule.url = url_pattern(rule, page, others);
+        rule.views = views::of(rule, pages);
+    }
+
+    key::add(rule, pages, element.as_deref());
+    if rule.key.is_empty() {
+        rule.doubts.push(format!(
+            "no field tells the items of rule `{}` apart, so a recrawl cannot guard their deletion; add one, and name it in `key`",
+            rule.name
+        ));
+    }
 }
 
-fn are_identifiers<'v>(values: impl IntoIterator<Item = &'v Value>) -> bool {
-    let mut seen = HashSet::new();
-    values.into_iter().all(|value| !is_missing(value) && !value.is_array() && seen.insert(value.to_string()))
-        && seen.len() > 1
+/// Returns the item's own element, if that is enough to tell its pages from others.
+fn bind(rule: &mut Rule, page: &Page<'_>, others: &[Page<'_>]) -> Option<String> {
+    let selectors = Vec::from_iter(rule.fields.iter().map(|field| Some(split_css(&field.selector)?.0)));
+    let binding = own::bind(&selectors, page, others)?;
+    for (field, css) in rule.fields.iter_mut().zip(binding.selectors) {
+        if let (Some(css), Some((_, options))) = (css, split_css(&field.selector)) {
+            field.selector = format!("css: {}{options}", quote(&css));
+        }
+    }
+
+    let marked = binding.element.as_ref().map(|element| format!("css: '{element} "));
+    if marked.is_some_and(|start| {
+        rule.fields.iter().any(|field| field.selector.starts_with(&format!("{start}h1'")))
+    }) {
+        rule.when = None;
+    } else if let Some(condition) = &rule.when {
+        rule.doubts.push(format!(
+            "a page gives a row only if `{condition}`, because nothing else was found to tell the items' pages from others"
+        ));
+        return None;
+    }
+    binding.element
 }
 
 /// Any page may show a former price first, in the same markup. `pages` begin with the one that the rule was made from.
 fn avoid_struck_out(rule: &mut Rule, pages: &[Page<'_>]) {
+    let mut former_classes = None;
     for at in 0..rule.fields.len() {
         let Field { name, selector, is_amount, .. } = &rule.fields[at];
         if !*is_amount && !learn::names_amount(name) || names_former(name) || selector.contains("json: ") {
             continue;
         }
         let plain = selector.clone();
-        let Some((css, options)) = plain.strip_prefix("css: '").and_then(|rest| rest.split_once('\'')) else {
-            continue;
-        };
+        let Some((css, options)) = split_css(&plain) else { continue };
         let css = css.trim_end_matches(&format!(":not({STRUCK_OUT})"));
         // A reduced price is often wrapped in a further element.
         let css = match css.rsplit_once(" > ") {
@@ -153,7 +192,7 @@ fn avoid_struck_out(rule: &mut Rule, pages: &[Page<'_>]) {
         };
         let mut values_without = |excluded: &str| {
             rule.fields[at].selector = format!("css: '{css}:not({excluded})'{options}");
-            let all = pages.iter().flat_map(|page| items(rule, page));
+            let all = items(rule, pages).into_iter();
             Vec::from_iter(
                 all.map(|item| item[&rule.fields[at].name].clone()).filter(|value| !is_missing(value)),
             )
@@ -161,7 +200,7 @@ fn avoid_struck_out(rule: &mut Rule, pages: &[Page<'_>]) {
 
         let mut excluded = STRUCK_OUT.to_owned();
         let mut values = values_without(&excluded);
-        for class in sampling::former_classes(pages) {
+        for class in former_classes.get_or_insert_with(|| sampling::former_classes(pages)) {
             let wider = format!("{excluded}, .{class}, .{class} *");
             let others = values_without(&wider);
             if others.len() == values.len() && others != values {
@@ -180,7 +219,7 @@ fn url_pattern(rule: &Rule, page: &Page<'_>, others: &[Page<'_>]) -> Option<Stri
     let directory = sampling::directory(page.url)?;
     let mut has_strays = false;
     for other in others.iter().filter(|other| sampling::directory(other.url) != Some(directory)) {
-        for item in items(rule, other) {
+        for item in items(rule, &[*other]) {
             let is_whole = rule.fields.iter().all(|field| !is_missing(&item[&field.name]));
             if is_whole && sampling::directory(other.url).is_some() && !mentions(directory, KINDS) {
                 return None;
@@ -214,15 +253,4 @@ fn use_own_link(rule: &mut Rule, page: &Page<'_>, may_add: bool) {
         None if may_add => rule.fields.push(own),
         _ => {}
     }
-}
-
-/// A field that every item on these pages has, and that no two different ones share.
-fn key(rule: &Rule, page: &Page<'_>, others: &[Page<'_>]) -> Option<String> {
-    let mut seen = HashSet::new();
-    let mut all = Vec::from_iter(std::iter::once(page).chain(others).flat_map(|page| items(rule, page)));
-    all.retain(|item| seen.insert(item.to_string()));
-    IDENTIFIERS
-        .into_iter()
-        .find(|name| are_identifiers(all.iter().map(|item| &item[name])))
-        .map(str::to_owned)
 }

@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 
 use super::candidates::{Candidate, is_former};
 use super::css;
+use super::outline::{self, Rule};
+use crate::content::tag;
 use crate::document::{Document, Node, Storage};
 use crate::json::Projection;
 use crate::select::{Flow, Selector};
@@ -11,6 +13,9 @@ use crate::{Page, RuleSet, extract};
 
 /// Selectors that are tried for one field.
 pub(super) const MAX_CANDIDATES: usize = 200;
+
+/// The blocks of a list in which former prices are looked for.
+const MAX_SCOPES: usize = 64;
 
 /// A rule whose fields are alternatives.
 pub(super) struct Trial(RuleSet);
@@ -52,19 +57,42 @@ impl Trial {
     /// For each candidate, whether it selects a struck-out value anywhere on the page.
     pub(super) fn selects_former(&self, page: &Page<'_>, candidates: &[Candidate]) -> Vec<bool> {
         let found = with_root(page, |document, root| {
-            let scopes: Vec<_> =
-                self.scopes(document, root).iter().filter_map(|it| document.as_html(it)).collect();
+            let scopes: Vec<_> = self
+                .scopes(document, root)
+                .iter()
+                .take(MAX_SCOPES)
+                .filter_map(|it| document.as_html(it))
+                .collect();
             let selects = |candidate: &Candidate| {
                 let firsts = scopes.iter().filter_map(|scope| {
                     css::select(document, *scope, candidate.css.as_ref()?).first().copied()
                 });
-                let mut parts = firsts.flat_map(|element| element.descendants().take(8));
-                parts.any(|part| part.value().is_element() && is_former(part))
+                firsts.into_iter().any(gives_former)
             };
             candidates.iter().map(selects).collect()
         });
         found.unwrap_or_else(|| vec![false; candidates.len()])
     }
+}
+
+/// Whether an element's number is a former price. A struck-out one beside another is not read.
+fn gives_former(element: css::Element<'_>) -> bool {
+    let is_struck = |it: css::Element<'_>| matches!(tag(it.value()), "del" | "s" | "strike");
+    let parts = || element.descendants().take(8);
+    let has_digit =
+        |it: &css::Element<'_>| it.value().as_text().is_some_and(|text| text.contains(char::is_numeric));
+    let mut read =
+        Vec::from_iter(parts().filter(|it| !is_struck(*it) && !it.ancestors().take(3).any(is_struck)));
+    if !read.iter().any(has_digit) {
+        read = parts().collect();
+    }
+    read.into_iter().any(|part| part.value().is_element() && is_former(part))
+}
+
+/// The data of the rule's items on these pages.
+pub(super) fn items(rule: &Rule, pages: &[Page<'_>]) -> Vec<Value> {
+    let Ok(set) = RuleSet::parse(&outline::write([rule])) else { return Vec::new() };
+    pages.iter().flat_map(|page| extract(page, Some(&set), None).items).map(|item| json!(item.data)).collect()
 }
 
 /// `None` if the page cannot be parsed.

@@ -29,7 +29,15 @@ fn extracted(content_type: &str, body: &str) -> (String, Extraction) {
 fn check(content_type: &str, cases: &[(String, usize, Value)]) {
     for (body, count, first) in cases {
         let (rules, Extraction { items, .. }) = extracted(content_type, body);
-        assert_eq!((items.len(), &json!({&items[0].rule: items[0].data})), (*count, first), "{rules}");
+        let mut data = json!(items[0].data);
+        // The key of a page's only item.
+        if rules.contains("page_url") {
+            assert_eq!(
+                data.as_object_mut().unwrap().remove("url").unwrap(),
+                "https://shop.example/catalogue/"
+            );
+        }
+        assert_eq!((items.len(), &json!({&items[0].rule: data})), (*count, first), "{rules}");
         assert!(items.iter().all(|item| item.errors.is_empty()), "{rules}");
         assert!(!rules.contains(|c: char| c.is_control() && c != '\n'), "{rules:?}");
         assert_eq!(drafted(content_type, body), Ok(rules));
@@ -185,4 +193,63 @@ fn a_page_without_records_says_why() {
 fn many_siblings_give_a_draft() {
     let (_, extraction) = extracted(HTML, &repeat(10_000, "<li><a href='/@'>Page @</a>"));
     assert_eq!(extraction.items.len(), 10_000);
+}
+
+#[test]
+fn lists_are_read_as_they_are_written() {
+    let slides =
+        repeat(9, "<div class=slide><a href=/top/@><h3>Favourite number @</h3></a><p>@4 reviews</p></div>");
+    let filters = repeat(
+        4,
+        "<div class=Kq8ZxT2><ul><li><a href=?f=@>Size @</a><li><a href=?g=@>Depth @</a></ul></div>",
+    );
+    let towns = repeat(3, "<tr><td rowspan=2>Town @<td>North @<td>1@<tr><td>South @<td>2@");
+    for (body, count, last) in [
+        (
+            format!(
+                "<div class=carousel>{slides}</div>{}",
+                repeat(4, "<p class=hit><b class=name>N@</b><i class=size>S@</i></p>")
+            ),
+            4,
+            json!({"name": "N4", "size": "S4"}),
+        ),
+        (
+            format!(
+                "{filters}<div class=jM0Kg9><ul>{}</ul></div>",
+                repeat(9, "<li class=VcGDfK9><h2>Pump @</h2><span>$@.00</span>")
+            ),
+            9,
+            json!({"title": "Pump 9", "price": 9}),
+        ),
+        (
+            format!(
+                "<html lang=en>{}",
+                repeat(3, "<div class=card><h3>N@</h3><del>$9,00@</del><b>$2,00@</b></div>")
+            ),
+            3,
+            json!({"title": "N3", "former_price": 9003, "price": 2003}),
+        ),
+        (
+            format!("<dl>{}</dl>", repeat(3, "<dt>Term @<dd>Meaning @")),
+            3,
+            json!({"text": "Term 3", "text_2": "Meaning 3"}),
+        ),
+        (
+            format!("<table><tr><th>Town<th>Branch<th>Staff{towns}</table>"),
+            6,
+            json!({"town": "Town 3", "branch": "South 3", "staff": "23"}),
+        ),
+        (
+            format!(
+                "<table><tr><th>Place<th>Area{}<tr><td>P4<td>01067</table>",
+                repeat(3, "<tr><td>P@<td>1011@")
+            ),
+            4,
+            json!({"place": "P4", "area": "01067"}),
+        ),
+    ] {
+        let (rules, Extraction { items, .. }) = extracted(HTML, &body);
+        assert_eq!((items.len(), items.last().map(|item| json!(item.data))), (count, Some(last)), "{rules}");
+        assert!(rules.contains("key: ["), "{rules}");
+    }
 }

@@ -4,6 +4,7 @@
 pub(super) mod explain;
 mod lifecycle;
 mod listing;
+pub(super) mod notices;
 pub(super) mod rounds;
 mod seeds;
 pub(super) mod shards;

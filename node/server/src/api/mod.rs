@@ -56,11 +56,22 @@ pub struct Api {
     timetable: Arc<Timetable>,
     rpc: Arc<Forwarder>,
     wakes: Arc<queues::Wakes>,
+    notices: Arc<jobs::notices::Work>,
     /// The cluster's CA; `None` in an insecure cluster.
     authority: Option<Arc<Authority>>,
 }
 
-dolomedes_raft::thread_safe!(Api { node, supervisor, store, jobs, timetable, rpc, wakes, authority });
+dolomedes_raft::thread_safe!(Api {
+    node,
+    supervisor,
+    store,
+    jobs,
+    timetable,
+    rpc,
+    wakes,
+    notices,
+    authority
+});
 
 impl Api {
     /// Connects the parts. With an `authority`, calls are authenticated.
@@ -78,7 +89,7 @@ impl Api {
         let supervisor = Arc::new(Supervisor::new(store.clone(), table, clock, policy));
         let timetable = Arc::new(Timetable::new(jobs.clone(), supervisor.clone()));
         let wakes = Arc::new(queues::Wakes::new(crate::keys::random()?));
-        Ok(Self { node, supervisor, store, jobs, timetable, rpc, wakes, authority })
+        Ok(Self { node, supervisor, store, jobs, timetable, rpc, wakes, notices: Arc::default(), authority })
     }
 
     /// Runs the jobs, their copies and their timetable until [`Supervisor::stop`].

@@ -51,7 +51,9 @@ impl Changes {
 
     /// Whether only the place and lifetime of the results change.
     pub(crate) fn only_output(&self) -> bool {
-        self.0.keys().all(|key| ["sink", "copies", "expire-after", "keep"].contains(&key.as_str()))
+        self.0.keys().all(|key| {
+            ["sink", "copies", "expire-after", "keep", "notify", "notify-on"].contains(&key.as_str())
+        })
     }
 
     /// The changed options alone.

@@ -23,6 +23,7 @@ pub(crate) struct Settings {
     pub copies: u32,
     pub per_host: u32,
     pub has_sinks: bool,
+    pub notifies: bool,
     pub nodes: NodeSelector,
     /// Unknown for a job from before cluster version 4.
     pub created_ms: Option<u64>,
@@ -43,6 +44,7 @@ impl Settings {
             per_host: options.per_host.unwrap_or(1),
             nodes: NodeSelector::of(&options).unwrap_or_default(),
             has_sinks: !options.sink.is_empty(),
+            notifies: options.notify.is_some(),
             keep: options.keep,
             every_ms: options.every.map(|every| every.min_ms),
             created_ms,

@@ -18,8 +18,6 @@ use serde_json::{Map, Value};
 pub const PREFIX: &str = "job/";
 /// The name prefix of the checkpoints of pending webhooks. They are not under their jobs' names, so that all can be listed.
 pub const WEBHOOK_PREFIX: &str = "job-webhook/";
-/// After this many attempts, a webhook is given up.
-pub const MAX_WEBHOOK_ATTEMPTS: u32 = 32;
 /// Maximum size of a job's CA certificates.
 pub const MAX_CA_BYTES: usize = 256 << 10;
 /// The replicated definition of a job.
@@ -97,6 +95,7 @@ impl Spec {
     /// Masks all credentials, for display.
     pub(crate) fn redacted(mut self) -> Self {
         self.options.sink.iter_mut().for_each(|sink| *sink = redact::url_and_query(sink));
+        self.options.notify.iter_mut().for_each(|url| *url = redact::MASK.to_owned());
         let network = &mut self.options.network;
         self.seeds.iter_mut().chain(&mut network.proxy).for_each(|url| *url = redact::url(url));
         network.middleware.iter_mut().for_each(dolomedes_crawl::middleware::spec::redact);
@@ -198,7 +197,7 @@ pub fn check_name(name: &str) -> anyhow::Result<()> {
 /// Whether a stored webhook will be tried again.
 pub(crate) fn is_webhook_pending(stored: &[u8]) -> bool {
     let webhook: Value = serde_json::from_slice(stored).unwrap_or_default();
-    webhook["attempts"].as_u64().is_some_and(|attempts| attempts < MAX_WEBHOOK_ATTEMPTS.into())
+    webhook["attempts"].as_u64().is_some_and(|attempts| attempts < dolomedes_crawl::post::MAX_ATTEMPTS.into())
 }
 
 /// A server's PEM file often has its key too, which must not reach the cluster's state.

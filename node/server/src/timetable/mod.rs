@@ -50,10 +50,28 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) trait Actions: Send + Sync {
     async fn refresh(&self, job: &str) -> Result<(), Status>;
 
+    /// Starts what is due for `--notify`, without waiting for it.
+    async fn notify(&self, job: &str) -> Result<Notices, Status>;
+
     /// Whether deleting an ended job would cost its sinks and its webhook nothing.
     async fn has_delivered(&self, job: &str, has_sinks: bool) -> Result<bool, Status>;
 
     async fn delete(&self, job: &str) -> Result<(), Status>;
+}
+
+/// The state of a job's `--notify`.
+pub(crate) struct Notices {
+    /// Whether the last round that has ended has its message, or needs none.
+    pub is_composed: bool,
+    pub are_pending: bool,
+    /// Why the last delivery has failed.
+    pub error: Option<String>,
+}
+
+impl Default for Notices {
+    fn default() -> Self {
+        Self { is_composed: true, are_pending: false, error: None }
+    }
 }
 
 pub(crate) struct Timetable {
@@ -175,8 +193,11 @@ impl Timetable {
             current = self.update(name).await?;
         }
         let Some(Current { job, settings, record }) = current else { return Ok(Duration::MAX) };
+        let notices = if settings.notifies { actions.notify(name).await? } else { Notices::default() };
         let now = self.now()?;
         match record.action(&job, now) {
+            Some(Action::Refresh) if !notices.is_composed => {}
+            Some(Action::Delete) if notices.are_pending => {}
             Some(Action::Refresh) => {
                 actions.refresh(name).await?;
                 tracing::info!(job = name, "started a scheduled round");
@@ -188,8 +209,8 @@ impl Timetable {
         let cause = (skipped > 0).then(|| {
             format!("its round is still running, and has made it skip {skipped}; speed it up, or change --schedule")
         });
-        self.report(name, id, cause);
-        Ok(Duration::from_millis(record.quiet_ms(now)))
+        self.report(name, id, cause.or(notices.error));
+        Ok(if notices.are_pending { RETRY_DELAY } else { Duration::from_millis(record.quiet_ms(now)) })
     }
 
     /// Deletes a job unless it has the only copy of a record for a sink or its webhook. Returns when to look again.

@@ -9,6 +9,7 @@ use dolomedes_items::{Input, on_pool};
 use dolomedes_options::{NetworkOptions, units};
 use dolomedes_rules::Draft;
 use serde_json::json;
+use url::Url;
 
 use super::{
     Report,
@@ -24,7 +25,7 @@ pub(super) struct InitArgs {
     /// A field and the value that it has on this page, such as price=19.99 (repeatable)
     #[arg(long, value_name = "NAME=VALUE", value_parser = example)]
     example: Vec<(String, String)>,
-    /// Try the draft on up to this many linked pages [default: 5, or 0 with --header or --middleware, which may log in]
+    /// Try the draft on up to this many linked pages [default: 12, or 0 with --header or --middleware, which may log in]
     #[arg(long, value_name = "N")]
     samples: Option<usize>,
     /// Time between those requests
@@ -69,15 +70,27 @@ pub(super) async fn run(args: &InitArgs) -> anyhow::Result<Report> {
         && client_cert.is_none()
         && client_pem.is_none()
         && url.is_none_or(|url| url.username().is_empty());
-    let mut draft = draft_with(Vec::new()).await?;
+    let draft = draft_with(Vec::new()).await?;
     let mut others = Vec::new();
-    for url in draft.samples.iter().take(args.samples.unwrap_or(if is_anonymous { usize::MAX } else { 0 })) {
-        eprintln!("fetch {url}");
-        match pages.fetch(url.clone(), Default::default(), Some(&pages)).await {
-            Ok(page) => others.push(page.input),
-            Err(error) => eprintln!("  not tried: {error:#}"),
+    let mut allowed = args.samples.unwrap_or(if is_anonymous { usize::MAX } else { 0 });
+    let mut fetch = async |urls: &[Url], others: &mut Vec<Input>| {
+        for url in urls.iter().take(allowed) {
+            allowed -= 1;
+            eprintln!("fetch {url}");
+            match pages.fetch(url.clone(), Default::default(), Some(&pages)).await {
+                Ok(page) => others.push(page.input),
+                Err(error) => eprintln!("  not tried: {error:#}"),
+            }
         }
-    }
+    };
+    fetch(&draft.samples, &mut others).await;
+    let (own, fetched) = (input.clone(), others.clone());
+    let more = on_pool(move || {
+        (draft.more_samples(&own.page(), &Vec::from_iter(fetched.iter().map(Input::page))), draft)
+    });
+    let (more, mut draft) =
+        more.await.context("the draft failed with an internal error; please report this page")?;
+    fetch(&more, &mut others).await;
     if !others.is_empty() {
         draft = draft_with(others).await?;
     }

@@ -69,6 +69,22 @@ pub(super) struct Drafted {
     pub warning: Option<String>,
 }
 
+async fn fetch_samples(
+    call: &Call,
+    urls: &[url::Url],
+    mode: Option<dolomedes_rules::RenderMode>,
+    deadline: tokio::time::Instant,
+    fetched: &mut Vec<Input>,
+    untried: &mut Vec<String>,
+) {
+    for url in urls {
+        match call.fetch(Scrape { mode, ..Scrape::new(url.clone(), deadline) }).await.and_then(successful) {
+            Ok(page) => fetched.push(page.input),
+            Err(error) => untried.push(format!("{url}: not tried, because {}", error.text)),
+        }
+    }
+}
+
 pub(super) async fn draft(call: Call, Body(body): Body) -> Result<Json<Drafted>, Error> {
     call.require_write().await?;
     let mut body = Options(body);
@@ -95,16 +111,19 @@ pub(super) async fn draft(call: Call, Body(body): Body) -> Result<Json<Drafted>,
         compute(draft).await?.map_err(Error::conflict)
     };
 
-    let mut draft = draft_with(Vec::new()).await?;
+    let draft = draft_with(Vec::new()).await?;
     let mut others = Vec::new();
     let mut untried = Vec::new();
     let deadline = deadline(Some(SAMPLING_MS))?;
-    for url in &draft.samples {
-        match call.fetch(Scrape { mode, ..Scrape::new(url.clone(), deadline) }).await.and_then(successful) {
-            Ok(other) => others.push(other.input),
-            Err(error) => untried.push(format!("{url}: not tried, because {}", error.text)),
-        }
-    }
+    let (more, mut draft) = {
+        fetch_samples(&call, &draft.samples, mode, deadline, &mut others, &mut untried).await;
+        let (own, fetched) = (page.input.clone(), others.clone());
+        compute(move || {
+            (draft.more_samples(&own.page(), &Vec::from_iter(fetched.iter().map(Input::page))), draft)
+        })
+        .await?
+    };
+    fetch_samples(&call, &more, mode, deadline, &mut others, &mut untried).await;
     if !others.is_empty() {
         draft = draft_with(others).await?;
     }

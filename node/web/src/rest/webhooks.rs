@@ -3,9 +3,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use aws_lc_rs::hmac;
-use dolomedes_crawl::{config::resolve, crawl::Requester};
+use dolomedes_crawl::{
+    config::resolve,
+    crawl::Requester,
+    post::{self, MAX_ATTEMPTS},
+};
 use dolomedes_netproto::wire::{v1, v1::checkpoints_client::CheckpointsClient};
 use dolomedes_raft::{
     cluster::META,
@@ -13,11 +17,7 @@ use dolomedes_raft::{
     machine::read::State,
 };
 use dolomedes_results::Record;
-use dolomedes_server::jobs::{
-    PREFIX as JOB_PREFIX,
-    rules::Checkpoints as _,
-    spec::{MAX_WEBHOOK_ATTEMPTS as MAX_ATTEMPTS, WEBHOOK_PREFIX as PREFIX},
-};
+use dolomedes_server::jobs::{PREFIX as JOB_PREFIX, rules::Checkpoints as _, spec::WEBHOOK_PREFIX as PREFIX};
 use futures_util::StreamExt as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,10 +38,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Webhooks that one pass looks at, and that it sends at once.
 const BATCH: usize = 256;
 const CONCURRENCY: usize = 8;
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay after the first attempt. It doubles up to an hour, so the last attempt comes after about a day.
-const FIRST_DELAY_MS: u64 = 15_000;
-const MAX_DELAY_MS: u64 = 3_600_000;
 const MAX_BYTES: usize = 16 << 10;
 const EVENTS: [&str; 4] = ["started", "page", "completed", "failed"];
 /// How long one attempt goes on to further pages. With a last timeout, it ends before another node may take the next.
@@ -254,8 +250,7 @@ impl Sender {
                 || webhook.wants(if event == "cancelled" { "failed" } else { event });
             last = is_wanted.then_some(body);
         }
-        webhook.not_before_ms =
-            now_ms.saturating_add((FIRST_DELAY_MS << webhook.attempts.min(16)).min(MAX_DELAY_MS));
+        webhook.not_before_ms = now_ms.saturating_add(post::delay_ms(webhook.attempts));
         webhook.attempts += 1;
         let version = self.store(name, version, Some(&webhook)).await?;
         match self.deliver(job, &mut webhook, lines, last).await {
@@ -316,19 +311,7 @@ impl Sender {
 
     async fn send(&self, url: &str, body: String) -> anyhow::Result<()> {
         let digest = data_encoding::HEXLOWER.encode(hmac::sign(&self.key, body.as_bytes()).as_ref());
-        let request = dolomedes_rules::Request {
-            method: Some("POST".into()),
-            headers: [(SIGNATURE.to_owned(), format!("sha256={digest}"))].into(),
-            body: Some(body),
-            ..Default::default()
-        };
-        let sent = tokio::time::timeout(
-            TIMEOUT,
-            self.requester.fetch(&resolve::seed(url)?, &request, Duration::ZERO),
-        )
-        .await;
-        let status = sent.ok().with_context(|| format!("no answer within {TIMEOUT:?}"))??.status;
-        ensure!(status.is_success(), "it answers with status {status}");
-        Ok(())
+        let headers = [(SIGNATURE.to_owned(), format!("sha256={digest}"))].into();
+        post::send(&self.requester, &resolve::seed(url)?, headers, body).await
     }
 }

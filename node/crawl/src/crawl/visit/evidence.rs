@@ -157,9 +157,11 @@ impl Stages {
             let is_back = is_served && plan.is_repeat() && plan.memory.body.is_none();
             draft.evidence.refutes = last.filter(|_| is_back && last != plan.memory.node);
         }
+        draft.evidence.is_accepted = self.comparer.ends.accepts_gone;
         if draft.evidence.content.is_none() && draft.evidence.is_plain && !draft.diagnostics.is_not_offered()
         {
             set_content(plan, is_served, draft);
+            draft.evidence.is_redirect = draft.page.redirect_to.is_some();
         }
     }
 

@@ -69,6 +69,13 @@ impl Stages {
         if briefing.is_trial {
             draft.evidence.bounces = self.bounces(plan, &response);
         }
+        if draft.evidence.bounces == Some(true) {
+            let link = dolomedes_document::url::action::without_tokens(plan.requested());
+            let text = format!(
+                "{link} has only redirected back to a known page, as an action does, and may have changed the site"
+            );
+            draft.diagnostics.warn("requested actions", text);
+        }
 
         if self.links.reach.tries_sitemap
             && !matches!(verdict, Verdict::Follow(_))

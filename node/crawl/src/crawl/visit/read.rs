@@ -197,6 +197,7 @@ impl Stages {
                 || output.found.listings.iter().any(|page| page.ending.is_some() && page.layout.is_some())
                 || plan.request().paging.is_some(),
             only: rules.map(|version| &version.rules).filter(|rules| rules.follow_only()),
+            rules: rules.map(|version| &version.rules),
             data_hash: output.data_hash,
             unchanged: !leads_walk
                 && !output.found.depends_on_headers

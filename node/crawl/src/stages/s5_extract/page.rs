@@ -67,6 +67,8 @@ pub(crate) struct RuleResults<'a> {
     pub paginates: bool,
     /// The rules, if other links are not followed.
     pub only: Option<&'a RuleSet>,
+    /// The rules in any case.
+    pub rules: Option<&'a RuleSet>,
     pub data_hash: Option<u64>,
     /// The last visit processed the same body under the same options, which does not indicate a trap.
     pub unchanged: bool,
@@ -306,7 +308,8 @@ impl LinkCollector<'_> {
             self.lose_links("links longer than 8 KiB were ignored");
         }
         if wants_links
-            && links.counts.other_scheme > 0
+            && (links.counts.other_scheme > 0
+                || memchr::memmem::find(text.text.as_bytes(), b"onclick").is_some())
             && self.follow.requests.is_empty()
             && outline::has_script_pager(&text.text)
         {
@@ -495,13 +498,17 @@ impl LinkCollector<'_> {
             return self.nofollow(link);
         }
         self.has_links = true;
-        match withheld {
+        match withheld.or_else(|| self.excluded(link)) {
             Some(reason) => self.withhold(link, reason),
             None => {
                 let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page, None);
                 self.take(link, self.unless_marked(link, verdict));
             }
         }
+    }
+
+    fn excluded(&self, link: &str) -> Option<SkipReason> {
+        self.follow.rules?.excludes(link).then_some(SkipReason::Exclude)
     }
 
     fn unless_marked(&self, link: &str, verdict: LinkVerdict) -> LinkVerdict {

@@ -21,13 +21,13 @@ const MAX_AWAITED: usize = 16_384;
 #[derive(Clone)]
 pub(crate) struct Awaited {
     pub listed: Listed,
-    /// Whether the site has given a cursor for it, so that it must exist.
+    /// Whether the site has given a cursor or a link for it, so that it must exist.
     is_promised: bool,
 }
 
 pub(crate) struct Ends {
     links: Arc<LinkRules>,
-    accepts_gone: bool,
+    pub accepts_gone: bool,
     /// By fingerprint, and by whether a redirect leads there.
     awaited: Mutex<LruCache<(u128, bool), Awaited>>,
 }
@@ -204,13 +204,23 @@ impl Ends {
         }
         let mut found = None;
         let links = output.found.extraction.follow.iter().map(|link| (&link.url, &plain));
-        for (url, request) in links.chain(output.found.requests.iter().map(|it| (&it.url, &it.request))) {
+        let links =
+            Vec::from_iter(links.chain(output.found.requests.iter().map(|it| (&it.url, &it.request))));
+        // A rule that follows nothing else names the next page, whatever that calls its position.
+        if let [(url, request)] = links[..]
+            && url.path() == plan.work.url.path()
+            && request.rules.iter().all(|rule| *rule == listed.rule)
+        {
+            add(url, request, true);
+            found = Some(String::new());
+        }
+        for (url, request) in links {
             let is_for_rule = request.rules.is_empty() || request.rules.contains(&listed.rule);
             if is_for_rule
                 && url[url::Position::BeforePath..].contains("page")
                 && stem(url) == stem(&plan.work.url)
             {
-                add(url, request, false);
+                add(url, request, true);
                 found = url.as_str().rfind("page").map(|at| url.as_str()[at..].to_owned());
             }
         }
@@ -239,7 +249,7 @@ impl Ends {
             let promised = self
                 .awaited(plan)
                 .filter(|it| it.is_promised)
-                .map(|_| "the page that the listing's cursor names does not exist".to_owned());
+                .map(|_| "the page that the listing names as a further one does not exist".to_owned());
             if let Some(cause) = promised.or_else(|| plan.request().paging.as_ref()?.deficit()) {
                 draft.diagnostics.lose(Kind::Listing, cause);
             }

@@ -190,7 +190,9 @@ impl Comparer {
         }
         let has_content = matches!(found, Some(Found::Body(_) | Found::NotModified));
         let mut has_new_memory = found.is_some() || memory.was_start;
-        let had_body = memory.body.is_some();
+        // Temporary redirects leave a page current, although the memory drops its body after two.
+        let had_body =
+            memory.body.is_some() || (memory.had_body && memory.redirect.is_some() && !memory.has_moved);
         let mut change = None;
         // The first temporary redirect in place of a page or a permanent one may be an outage, so its old target is kept.
         let was_stable = if memory.redirect.is_some() { memory.has_moved } else { memory.body.is_some() };

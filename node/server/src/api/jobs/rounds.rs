@@ -66,7 +66,18 @@ impl Rounds for RoundService {
         self.0.rpc.require(SINCE, "job refresh").await?;
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
         let there = there!(RoundsClient.refresh_job);
-        self.0.rpc.serve(group, request, |group, request| refresh(&self.0.node, group, request), there).await
+        let here = |group, request: v1::RefreshJobRequest| async move {
+            // The message goes on if the client gives up, so that its next call succeeds.
+            let (api, job) = (self.0.clone(), request.name.clone());
+            let composed = tokio::spawn(async move { api.compose_notice(&job).await }).await;
+            if let Ok(Err(error)) = composed {
+                return Err(Status::unavailable(format!(
+                    "--notify has yet to report the last round: {error:#}"
+                )));
+            }
+            refresh(&self.0.node, group, request).await
+        };
+        self.0.rpc.serve(group, request, here, there).await
     }
 
     async fn show_round(&self, request: Request<v1::ShowRoundRequest>) -> Answer<v1::Round> {

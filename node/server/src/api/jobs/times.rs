@@ -1,16 +1,19 @@
 //! The Times service, and the calls that the [timetable](crate::timetable) makes for a job.
 
+use std::{collections::BTreeSet, sync::PoisonError};
+
 use dolomedes_netproto::wire::v1::{
     self, jobs_server::Jobs as _, rounds_server::Rounds as _, times_client::TimesClient, times_server::Times,
 };
+use dolomedes_options::clock::wall_ms;
 use dolomedes_raft::cluster::META;
 use tonic::{Request, Response, Status};
 
 use super::{JobService, NODE_TIMEOUT, rounds::RoundService};
 use crate::{
-    api::{Answer, failed, there},
+    api::{Answer, Api, failed, there},
     jobs::spec::{WEBHOOK_PREFIX, is_webhook_pending},
-    timetable::{Actions, SINCE},
+    timetable::{Actions, Notices, SINCE},
 };
 
 #[tonic::async_trait]
@@ -33,6 +36,33 @@ impl Actions for JobService {
     async fn refresh(&self, name: &str) -> Result<(), Status> {
         let request = Request::new(v1::RefreshJobRequest { name: name.to_owned() });
         RoundService(self.0.clone()).refresh_job(request).await.map(drop)
+    }
+
+    async fn notify(&self, name: &str) -> Result<Notices, Status> {
+        let unavailable = |error| Status::unavailable(format!("{error:#}"));
+        let outbox = self.0.outbox(name).await.map_err(unavailable)?.outbox;
+        let is_new =
+            self.0.stamp(name).await.map_err(unavailable)?.is_some_and(|stamp| stamp != outbox.stamp);
+        let is_due = is_new || (!outbox.pending.is_empty() && outbox.not_before_ms <= wall_ms());
+
+        let busy = |api: &Api, change: &dyn Fn(&mut BTreeSet<String>) -> bool| {
+            change(&mut api.notices.busy.lock().unwrap_or_else(PoisonError::into_inner))
+        };
+        if is_due && busy(&self.0, &|jobs| jobs.insert(name.to_owned())) {
+            let (api, job) = (self.0.clone(), name.to_owned());
+            tokio::spawn(async move {
+                let composed = api.compose_notice(&job).await;
+                if let Err(error) = composed.and(api.deliver_notices(&job).await) {
+                    tracing::warn!(job, "--notify has to wait: {error:#}");
+                }
+                busy(&api, &|jobs| jobs.remove(&job));
+            });
+        }
+        Ok(Notices {
+            is_composed: !is_new,
+            are_pending: is_new || !outbox.pending.is_empty(),
+            error: outbox.error,
+        })
     }
 
     async fn has_delivered(&self, name: &str, has_sinks: bool) -> Result<bool, Status> {

@@ -4,7 +4,7 @@ use std::{fs::File, io::Write as _, os::unix::fs::FileExt as _, path::Path};
 
 use anyhow::ensure;
 use dolomedes_netproto::wire::v1::PartHead;
-use dolomedes_results::Item;
+use dolomedes_results::retention::is_gone;
 
 use super::{Access, History, Policy, Rounds, unix_ms};
 use crate::{
@@ -137,7 +137,7 @@ impl Plan {
                     // Above the old floor, a `gone` line is removed only in favour of a later one.
                     if let Some(index) = index_of(file)
                         && end <= old_floor
-                        && Item::parse(line)?.is_gone()
+                        && is_gone(line)?
                     {
                         self.base.gone_ends[index] = end.max(self.base.gone_ends[index]);
                     }

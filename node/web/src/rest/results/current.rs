@@ -110,7 +110,8 @@ pub(in crate::rest) async fn download(
         return Err(Error::bad("the current pages come only in the format jsonl"));
     }
     call.check_rule(&name, &filter.rule).await?;
-    let (_, versions) = call.rules(call.job(&name).await?).await?;
+    let versions =
+        if filter.kind == Kind::Items { call.rules(call.job(&name).await?).await?.1 } else { Vec::new() };
     let _turn = call.api.downloads.acquire().await;
     let lines = gather(&call, &name, filter.kind.into()).await?;
     let (table, media_type, extension) = format.describe();

@@ -101,6 +101,7 @@ impl LinkCollector<'_> {
             let Ok(target) = url.join(&loc) else { continue };
             let link = target.as_str();
             let is_unwanted = |rules: &RuleSet| !nested && !rules.wants(&target);
+            let withheld = withheld.or_else(|| self.excluded(link));
             match withheld.or(self.follow.only.is_some_and(is_unwanted).then_some(SkipReason::FollowOnly)) {
                 _ if is_linked && self.nofollow_page => self.nofollow(link),
                 Some(reason) => self.withhold(link, reason),

@@ -1,0 +1,106 @@
+"""A draft gives a right table without an edit, and its nights stay right or say why not."""
+
+import json
+
+import pytest
+
+from kit import NOT_FOUND, Response, Site, contains, dolomedes, html, json_response, links, redirect, write_file
+from render.harness import LOCAL, Crawl, json_lines
+from tables.harness import HITS, Spider
+
+COUNT = 12
+PRODUCT = {"name": "product", "match": {"url": "/p/"}, "key": ["id"], "fields": {"id": {"css": "i"}, "price": {"css": "b"}}}
+
+
+def tiles(numbers):
+    return "".join(f'<div class=tile><a href="/shop/desk_{n}/">Desk {n}</a><p class=price>£{20 + n}.50</p></div>' for n in numbers)
+
+
+def barcode(number):
+    return f"{'00' if number % 2 else '50'}719237228{number:02}"
+
+
+def desk(number, box="buy", price="price"):
+    """The last one has no price, and shows those of two others."""
+    own = "" if number == COUNT - 1 else f"<p class={price}>{'<del>£99.00</del>' * (number == 5)} £{20 + number}.50</p>"
+    path = f"/shop/desk_{number}/"
+    others = tiles([1, 2]).replace("class=price", f"class={price}") * (not own)
+    return html(f"{links('/', '/shop/aisle/1/', f'{path}reviews/', f'/login?next={path}')}<div class={box}><h1>Desk {number}</h1>{own}<dl><dt>EAN<dd>{barcode(number)}</dl></div>{others}")
+
+
+def shop():
+    def aisle(request):
+        first = 6 * ("page=2" in request.query)
+        pager = "" if first else "<a rel=next href=?page=2>More</a>"
+        return html(f"<h1>Desks</h1>{links('?sort=price', '?colour=oak')}{tiles(range(first, first + 6))}{pager}")
+
+    site = Site({"/": html("<h1>Shop</h1>" + links("/shop/aisle/1/")), "/shop/aisle/1/": aisle, "/login": html("<h1>Log in</h1>")})
+    for number in range(COUNT):
+        site.routes |= {f"/shop/desk_{number}/": desk(number), f"/shop/desk_{number}/reviews/": html(f"<h1>Reviews</h1>{tiles([number])}")}
+    return site
+
+
+def table(crawl):
+    items = json_lines(dolomedes("items", crawl.out).finish().stdout)
+    return sorted(((it["data"]["name"], it["data"]["price"], it["data"]["ean"]) for it in items), key=lambda row: row[2][-2:])
+
+
+def test_a_draft_is_a_whole_spider():
+    site = shop()
+    examples = ["--example=name=Desk 0", "--example=price=20.5", f"--example=ean={barcode(0)}"]
+    file = write_file("shop.yaml", dolomedes("rules", "init", site.url("/shop/desk_0/"), *examples, *LOCAL, "--delay", "0").finish().stdout)
+    crawl = Crawl(site.url(), "--rules", file, "--refresh", "--strict").run()
+    wanted = [(f"Desk {n}", None if n == COUNT - 1 else 20.5 + n, barcode(n)) for n in range(COUNT)]
+    assert table(crawl) == wanted, file.read_text()
+    assert len(crawl.records()) == COUNT + 3, file.read_text()
+
+    site.routes["/shop/desk_3/"] = html("<h1>Something went wrong</h1>")
+    contains(crawl.start().finish(3).stdout, "gone_unconfirmed")
+    assert table(crawl) == wanted
+
+    site.routes |= {f"/shop/desk_{n}/": desk(n, "product-summary", "cost") for n in range(COUNT)}
+    repaired = file.with_name("repaired.yaml")
+    dolomedes("rules", "repair", file, crawl.out, "--write", repaired, "--delay", "0", *LOCAL).finish()
+    assert table(Crawl(site.url(), "--rules", repaired, "--strict").run()) == wanted, repaired.read_text()
+
+
+def products(count):
+    site = Site({f"/p/{it}": html(f"<i>{it}</i><b>5</b>") for it in range(count)})
+    site.routes["/"] = html(links(*site.routes))
+    return site, Spider(site.url(), {"name": "front", "match": {"url": "/$"}, "follow": {"css": "a"}}, PRODUCT)
+
+
+@pytest.mark.parametrize("status", [301, 302])
+def test_a_clearance_with_redirects_ends_once_it_is_accepted(status):
+    site, spider = products(30)
+    spider.round()
+    site.routes |= {f"/p/{it}": Response(status=status, headers={"Location": "/"}) for it in range(24)}
+    site.routes["/"] = html(links(*(f"/p/{it}" for it in range(24, 30))))
+    assert "gone_held" in spider.round() and len(spider.table()) == 30
+    spider.round("--accept-gone")
+    for _ in range(3):
+        assert not spider.round() and len(spider.table()) == 6
+    assert sum(it.path == "/p/0" for it in site.log) < 6
+
+
+@pytest.mark.parametrize("parameter", ["page", "after"])
+def test_a_next_link_that_fails_cuts_the_listing_short(parameter):
+    def answer(request):
+        at = int(request.query.partition("=")[2] or 1)
+        return NOT_FOUND if at == 3 else json_response({"hits": [{"id": at, "price": 1}], "next": f"/?{parameter}={at + 1}"})
+
+    assert Spider(Site({"/": answer}).url(), {**HITS, "follow": [{"json": "$.next"}]}).round() == {"listing_broken"}
+
+
+@pytest.mark.parametrize(("cookie", "kinds", "count"), [("session=c0ffee42", {"pages_withheld"}, 0), ("currency=GBP; site_lang=en", set(), 4)])
+def test_a_trial_drops_no_product_in_silence(cookie, kinds, count):
+    site, spider = products(6)
+    site.routes |= dict.fromkeys(["/p/0", "/p/1"], redirect("/"))
+    assert spider.round("--header", f"Cookie: {cookie}") - {"item_count"} == kinds and len(spider.table()) == count
+    assert ("/p/1 has only redirected back" in spider.stderr) == bool(kinds)
+
+
+def test_seeds_that_differ_only_in_their_route_get_a_warning():
+    site = Site({"/": html("one page")})
+    child = Crawl(site.url("/#/a"), site.url("/#/b"), "--json").start().finish()
+    assert json.loads(child.stdout)["pages"] == 1 and "--render always" in child.stderr
