@@ -24,7 +24,7 @@ pub(crate) fn of_missing<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Fate<'c> {
         if_listing_is_not_due,
         if_no_seed_works,
     ];
-    guards.iter().find_map(|guard| guard(pass, &item)).unwrap_or(Fate::Vanished)
+    guards.iter().find_map(|guard| guard(pass, item)).unwrap_or(Fate::Vanished)
 }
 
 /// The item's own page is still linked but lacks it, as an error page with status 200 would.

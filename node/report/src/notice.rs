@@ -65,9 +65,12 @@ impl Notice<'_> {
         });
         let (summary, changes, may_have_changed) = match changes {
             Ok(None) => ("this is its first round".to_owned(), Changes::default(), false),
-            Ok(Some((changes, _))) if changes.counts.is_empty() => {
-                ("nothing has changed".to_owned(), changes, false)
-            }
+            Ok(Some((changes, _))) if changes.counts.is_empty() => (
+                if is_complete { "nothing has changed" } else { "no change was found in what could be read" }
+                    .to_owned(),
+                changes,
+                false,
+            ),
             Ok(Some((changes, has_items))) => {
                 let counts = Vec::from_iter(
                     changes.counts.iter().map(|(change, count)| format!("{count} {}", change.as_str())),
@@ -93,12 +96,16 @@ impl Notice<'_> {
         let verdict = if is_complete { "complete" } else { "incomplete" };
         let mut lines = vec![format!("{}: {verdict}; {summary}", self.name)];
         for shortfall in self.verdict.shortfalls.iter().take(3) {
+            let example = if shortfall.url.is_empty() {
+                String::new()
+            } else {
+                format!(" (at {})", path_of(&shortfall.url))
+            };
             lines.push(format!(
-                "{} {}: {} {}",
+                "{} {}: {}{example}",
                 shortfall.count,
                 shortfall.kind,
-                shortfall.cause,
-                path_of(&shortfall.url)
+                shortfall.cause.replace('`', "")
             ));
         }
         lines.extend(changes.first.iter().map(describe));
@@ -202,7 +209,7 @@ fn inert(text: &str) -> String {
             _ => inert.push(c),
         }
     }
-    inert
+    inert.replace("robots．txt ", "robots.txt ")
 }
 
 #[cfg(test)]

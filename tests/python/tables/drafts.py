@@ -64,6 +64,18 @@ def test_a_draft_is_a_whole_spider():
     assert table(Crawl(site.url(), "--rules", repaired, "--strict").run()) == wanted, repaired.read_text()
 
 
+def test_the_addresses_tell_items_from_other_pages_if_no_element_does():
+    def product(number):
+        price = {3: "", 4: "<span class=old-price>$99.00</span><span class=price>$24.00</span>"}.get(number, f"<span class=price>${20 + number}.00</span>")
+        return html(f"{links('/')}<h1>Desk {number}</h1><div id=gallery></div><div id=offer>{price}</div><span class=price>$1.00</span>")
+
+    site = Site({f"/shop/product/{n}/": product(n) for n in range(8)})
+    site.routes["/"] = html("<h1>Shop</h1>" + links(*site.routes))
+    draft = dolomedes("rules", "init", site.url("/shop/product/0/"), "--example=name=Desk 0", "--example=price=20", *LOCAL, "--delay", "0").finish().stdout
+    rows = Crawl(site.url(), "--rules-text", draft, "--strict").run().data("item")
+    assert sorted((it["name"], it["price"]) for it in rows) == [(f"Desk {n}", None if n == 3 else 20 + n) for n in range(8)], draft
+
+
 def products(count):
     site = Site({f"/p/{it}": html(f"<i>{it}</i><b>5</b>") for it in range(count)})
     site.routes["/"] = html(links(*site.routes))

@@ -169,7 +169,7 @@ impl FullSummary<'_> {
         let errors = self.summary.errors.iter().filter(|(kind, _)| !run.left_out.contains_key(*kind));
         let counted = |(kind, count): (&String, &u64)| format!("{kind} {count}");
         for (label, parts) in [
-            ("changes", Vec::from_iter(changes)),
+            ("page changes", Vec::from_iter(changes)),
             ("errors", errors.map(counted).collect()),
             ("left out on purpose", run.left_out.iter().map(counted).collect()),
         ] {

@@ -36,10 +36,12 @@ struct Group<'a> {
     members: Vec<(Element<'a>, usize)>,
 }
 
+/// Identifies a group: that of its parents, its tag, its class and its heading.
+type Path<'a> = (usize, &'a str, Option<&'a str>, Option<&'a str>);
+
 struct Survey<'a> {
     groups: Vec<Group<'a>>,
-    /// The index of a group, by the group of its parents, its tag, its class and its heading.
-    index: HashMap<(usize, &'a str, Option<&'a str>, Option<&'a str>), usize>,
+    index: HashMap<Path<'a>, usize>,
     /// The elements around the main content, whatever their classes say.
     wrappers: HashSet<NodeId>,
 }

@@ -104,6 +104,10 @@ fn without_struck_out(candidate: &Candidate) -> Candidate {
     guarded
 }
 
+fn last_step(css: &str) -> &str {
+    css.split(":not(").next().and_then(|css| css.rsplit(' ').next()).unwrap_or(css)
+}
+
 /// Whether a selector reads a URL, in which a number is no amount.
 fn reads_address(selector: &str) -> bool {
     let source = selector.split_once("attr: ").or_else(|| selector.split_once("json: "));
@@ -178,7 +182,7 @@ pub(super) fn from_examples(
                 })?;
                 rule.fields.push(found.field);
             }
-            rule.when = beyond_heading(&rule.fields);
+            rule.when = beyond_heading(&rule.fields, &[]);
         }
     }
     // A field may be named like a word of the template language.
@@ -190,11 +194,14 @@ pub(super) fn from_examples(
     Ok(rule)
 }
 
-/// Nearly every page has a heading, so an item needs one of its other values.
-fn beyond_heading(fields: &[Field]) -> Option<String> {
+/// Nearly every page has a heading, so an item needs one of its other values. The fields that are `common` do not count either.
+pub(super) fn beyond_heading(fields: &[Field], common: &[String]) -> Option<String> {
     let mut conditions = Vec::new();
     for field in fields {
-        if !field.selector.contains("h1") && !field.selector.contains("og:title") {
+        if !field.selector.contains("h1")
+            && !field.selector.contains("og:title")
+            && !common.contains(&field.name)
+        {
             let is_variable = field.name.is_ascii() && outline::is_identifier(&field.name);
             conditions.push(is_variable.then(|| format!("{} is not none", field.name))?);
         }
@@ -311,11 +318,14 @@ fn best_of(
         let is_loose = each.is_none()
             && (*rank >= Rank::Hidden
                 || css.as_ref().is_some_and(|css| repeated.contains(css) || css.contains(" > ")));
+        // Such a selector takes whatever comes first, which on another page may be a former price.
+        let is_nameless = css.as_ref().is_some_and(|css| !last_step(css).contains(['.', '#', '[']));
         let is_wrong_price = is_former[*at] != names_former(example.name);
         (
             is_wrong_price,
             std::cmp::Reverse(filled[*at]),
             example.is_amount() && is_unseen,
+            example.is_amount() && is_nameless,
             example.is_amount() && is_loose,
             *at,
         )

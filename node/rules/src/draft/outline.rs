@@ -23,6 +23,8 @@ pub(super) struct Rule {
     pub follow: Option<String>,
     /// A condition that leaves out other kinds of pages.
     pub when: Option<String>,
+    /// The CSS of its `expect.page`.
+    pub marks: Option<String>,
     /// The regex for the URLs of its pages.
     pub url: Option<String>,
     /// The fields that identify an item.
@@ -87,6 +89,12 @@ pub(super) fn write<'r>(rules: impl IntoIterator<Item = &'r Rule>) -> String {
         if !rule.key.is_empty() {
             let names = Vec::from_iter(rule.key.iter().map(|name| word(name)));
             out += &format!("    key: [{}]  # One item for each value.\n", names.join(", "));
+        }
+        if let Some(css) = &rule.marks {
+            out += &format!(
+                "    expect: {{page: {{css: {}}}}}  # A page without any of these is an error page.\n",
+                quote(css)
+            );
         }
         if let Some(condition) = &rule.when {
             out += &format!("    when: {}  # Other pages give no item.\n", quote(condition));

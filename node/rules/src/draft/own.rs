@@ -1,7 +1,7 @@
 //! Binds the fields of a page's single item to its own element. Otherwise a category would give a row from its first tile, and a
 //! product without a price would get that of a related one.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::{
     css::{self, Element},
@@ -162,4 +162,37 @@ fn marks_items(element: &str, values: &[&str], page: &Page<'_>, others: &[Page<'
         }
     }
     is_confirmed
+}
+
+/// A selector for some elements that the sampled pages of items have, and that the `others` lack.
+pub(super) fn marks(page: &Page<'_>, others: &[Page<'_>]) -> Option<String> {
+    const MAX_MARKS: usize = 4;
+    const MAX_ELEMENTS: usize = 5_000;
+    let names = |page: &Page<'_>| {
+        let found = with_root(page, |document, root| {
+            // What follows the heading is the item's own, more likely than what comes before.
+            let elements = document.as_html(&root)?.descendants().skip_while(|it| tag(it.value()) != "h1");
+            let mut names = Vec::new();
+            for element in elements.filter(|it| it.value().is_element()).take(MAX_ELEMENTS) {
+                let id = attribute(element.value(), "id").filter(|id| css::is_stable(id));
+                names.extend(id.map(|id| format!("#{}", css::identifier(id))));
+                names.extend(css::classes(element).map(|class| css::step(element, Some(class))));
+            }
+            Some(names)
+        });
+        found.flatten().unwrap_or_default()
+    };
+
+    let mut seen = HashSet::new();
+    let mut marks = names(page);
+    marks.retain(|mark| seen.insert(mark.clone()));
+    let mut has_other_kind = false;
+    for other in others {
+        let is_item = sampling::are_siblings(page.url, other.url);
+        let names = HashSet::<String>::from_iter(names(other));
+        marks.retain(|mark| names.contains(mark) == is_item);
+        has_other_kind |= !is_item;
+    }
+    marks.truncate(MAX_MARKS);
+    (has_other_kind && !marks.is_empty()).then(|| marks.join(", "))
 }

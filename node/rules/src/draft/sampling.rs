@@ -80,13 +80,18 @@ pub(super) fn first(page: &Page<'_>) -> Vec<Url> {
 
     // Related pages stand behind the navigation.
     siblings.drain(..siblings.len().saturating_sub(SIBLINGS));
-    // A page of the same depth shows whether the directory is only one of many categories. The last one in the same directory, or
-    // else the front page, is likely to list items.
+    // A page of the same depth shows whether the directory is only one of many categories. The last breadcrumb, or the last page in the
+    // same directory, or else the front page, is likely to list items.
     let is_like = |url: &&Url| depth(url) == depth(page.url);
     let is_near = |url: &&Url| directory(url).is_some() && directory(url) == directory(page.url);
+    let category = links(page, "[class*=breadcrumb] a[href], [aria-label*=breadcrumb i] a[href]")
+        .into_iter()
+        .rfind(|url| others.contains(url));
     let mut chosen = Vec::new();
     for url in
-        [others.iter().find(is_like), others.iter().rfind(is_near), others.first()].into_iter().flatten()
+        [others.iter().find(is_like), category.as_ref().or(others.iter().rfind(is_near)), others.first()]
+            .into_iter()
+            .flatten()
     {
         if !chosen.contains(url) {
             chosen.push(url.clone());

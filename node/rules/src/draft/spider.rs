@@ -137,7 +137,10 @@ fn complete(rule: &mut Rule, pages: &[Page<'_>], has_examples: bool) {
     if rule.is_listing {
         use_own_link(rule, page, has_examples);
     } else {
-        rule.url = url_pattern(rule, page, others);
+        if rule.each.is_none() {
+            tell_pages_apart(rule, page, others);
+        }
+        rule.url = kind_pattern(page.url).or_else(|| url_pattern(rule, page, others));
         rule.views = views::of(rule, pages);
     }
 
@@ -160,18 +163,53 @@ fn bind(rule: &mut Rule, page: &Page<'_>, others: &[Page<'_>]) -> Option<String>
         }
     }
 
-    let marked = binding.element.as_ref().map(|element| format!("css: '{element} "));
-    if marked.is_some_and(|start| {
-        rule.fields.iter().any(|field| field.selector.starts_with(&format!("{start}h1'")))
-    }) {
+    let heading = binding.element.as_ref().map(|element| format!("css: '{element} h1'"));
+    if heading.is_some_and(|start| rule.fields.iter().any(|field| field.selector.starts_with(&start))) {
         rule.when = None;
-    } else if let Some(condition) = &rule.when {
-        rule.doubts.push(format!(
-            "a page gives a row only if `{condition}`, because nothing else was found to tell the items' pages from others"
-        ));
-        return None;
     }
-    binding.element
+    binding.element.filter(|_| rule.when.is_none())
+}
+
+/// Tries a rule for one item on the pages that are none. Replaces its `when`, which loses the items that lack a value, if the
+/// addresses are enough to tell them apart.
+fn tell_pages_apart(rule: &mut Rule, page: &Page<'_>, others: &[Page<'_>]) {
+    let when = rule.when.take();
+    let mut common = Vec::new();
+    for other in others.iter().filter(|other| !sampling::are_siblings(page.url, other.url)) {
+        let Some(item) = items(rule, &[*other]).pop() else { continue };
+        let values = rule.fields.iter().filter(|field| !field.selector.contains("h1"));
+        let (found, missing): (Vec<&Field>, Vec<_>) =
+            values.partition(|field| !is_missing(&item[&field.name]));
+        // A page with all values is an item in another place.
+        for Field { name, .. } in found.into_iter().filter(|_| !missing.is_empty()) {
+            if !common.contains(name) {
+                common.push(name.clone());
+                rule.doubts.push(format!(
+                    "the selector of `{name}` also finds a value on {}, so an item that lacks one may get a wrong one; narrow it",
+                    other.url
+                ));
+            }
+        }
+    }
+    let Some(when) = when else { return };
+
+    rule.url = kind_pattern(page.url);
+    rule.marks = rule.url.as_ref().and_then(|_| own::marks(page, others));
+    if rule.marks.is_none() {
+        let condition = learn::beyond_heading(&rule.fields, &common).unwrap_or(when);
+        rule.doubts.push(format!(
+            "a page gives a row only if `{condition}`, because nothing else was found to tell the items' pages from others; an item that loses that value keeps its old row, and the round is incomplete"
+        ));
+        rule.when = Some(condition);
+    }
+}
+
+/// A pattern for the addresses in the directory of `url` that is named for a kind of item.
+fn kind_pattern(url: &Url) -> Option<String> {
+    let (parents, _) = url.path().trim_end_matches('/').rsplit_once('/')?;
+    let directory =
+        parents.split('/').find(|name| url.has_host() && KINDS.split(' ').any(|kind| kind == *name))?;
+    Some(format!("/{directory}/."))
 }
 
 /// Any page may show a former price first, in the same markup. `pages` begin with the one that the rule was made from.
