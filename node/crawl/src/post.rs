@@ -84,18 +84,23 @@ impl Outbox {
             return true;
         };
 
+        self.fail(target, &error, now_ms);
+        false
+    }
+
+    /// Counts a failed attempt for the oldest message.
+    pub fn fail(&mut self, target: &Target, error: &anyhow::Error, now_ms: u64) {
         let cause = format!("{error:#}").replace(target.url.as_str(), "its URL");
         let host = target.url.host_str().unwrap_or_default();
         self.not_before_ms = now_ms.saturating_add(delay_ms(self.attempts));
         self.attempts += 1;
         let mut outlook = "it will be tried again";
-        if self.attempts >= MAX_ATTEMPTS {
+        if self.attempts >= MAX_ATTEMPTS && !self.pending.is_empty() {
             self.pending.remove(0);
             self.attempts = 0;
             outlook = "it is given up";
         }
         self.error = Some(format!("--notify could not deliver a message to {host}, and {outlook}: {cause}"));
-        false
     }
 }
 

@@ -42,6 +42,8 @@ pub(crate) enum State {
 pub(crate) enum Obstacle {
     /// It has failed, or has no inventory.
     Failure,
+    /// It redirects for the time being, and did not at the visit before.
+    Detour,
     Robots,
     Exclusion,
 }
@@ -51,6 +53,7 @@ impl State {
         match stock.history.latest.coverage() {
             _ if stock.is_hidden() && stock.latest.is_disallowed => Self::Unread(Obstacle::Robots),
             _ if stock.is_hidden() && stock.latest.is_excluded => Self::Unread(Obstacle::Exclusion),
+            Coverage::Diverted if stock.is_hidden() => Self::Unread(Obstacle::Detour),
             _ if stock.is_hidden() => Self::Unread(Obstacle::Failure),
             Coverage::Missing => Self::NotFound,
             Coverage::Whole if stock.latest.target.is_none() => Self::Read,
@@ -274,7 +277,7 @@ impl Census {
         let is_refused = latest.is_refused && (history.streak > 1 || self.accepts_gone);
         let has_only_failed = page.state.is_unread() && stock.earlier.is_none() && latest.rules.is_empty();
         // Shops send the visitors of a delisted product to a page that is still linked, such as the front page.
-        let is_delisted = latest.target.is_some_and(|target| roots.is_linked(target));
+        let is_delisted = !stock.is_hidden() && latest.target.is_some_and(|target| roots.is_linked(target));
         page.is_dead =
             page.state == State::NotFound || (!is_reached && (is_refused || has_only_failed || is_delisted));
         page.is_fresh = status.backlog.since.is_some_and(|since| history.at >= since);

@@ -17,6 +17,7 @@ pub(crate) fn of_missing<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Fate<'c> {
         if_page_is_blank,
         if_page_is_disallowed,
         if_page_is_excluded,
+        if_page_is_diverted,
         if_page_has_failed,
         if_readings_differ,
         if_page_is_not_found,
@@ -49,6 +50,12 @@ fn if_page_is_excluded<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<
         return None;
     }
     Some(if pass.drops_excluded { Fate::Vanished } else { Fate::Held(Hold::Excluded) })
+}
+
+/// The next visit shows whether a temporary redirect lasts. Until then, the item may or may not exist.
+fn if_page_is_diverted<'c>(_: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
+    (item.page()?.state == State::Unread(Obstacle::Detour) && item.best().is_none())
+        .then_some(Fate::Held(Hold::Diverted))
 }
 
 /// A page that could not be read says nothing about its items.

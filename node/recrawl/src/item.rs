@@ -43,6 +43,8 @@ pub(crate) enum Hold<'a> {
     StillLinked,
     /// It was on a listing earlier in this round, although not at the second reading.
     Fleeting,
+    /// Its own page has begun to redirect for the time being, as it would in an outage or after the item was delisted.
+    Diverted,
     /// robots.txt has begun to disallow its page.
     Disallowed,
     /// The user has excluded its page.

@@ -87,7 +87,8 @@ impl<'a> Review<'a> {
         let fate = fate::decide(self.pass, &self.census, entry, label.as_ref());
         let is_present = matches!(
             fate,
-            Fate::Present { .. } | Fate::Held(Hold::Fleeting | Hold::Disallowed | Hold::Excluded)
+            Fate::Present { .. }
+                | Fate::Held(Hold::Fleeting | Hold::Diverted | Hold::Disallowed | Hold::Excluded)
         );
         let has_vanished = matches!(fate, Fate::Vanished | Fate::Held(Hold::Blank | Hold::StillLinked));
         let url = &entry.row.url;
@@ -114,6 +115,10 @@ impl<'a> Review<'a> {
             Fate::Held(Hold::StillLinked) => {
                 self.absences.owners.insert(short(entry.row.owner));
                 let cause = "an item's page is not found, but the item is kept, because that page is still linked or no seed works";
+                self.census.shortfalls.add(1, Kind::GoneUnconfirmed.at(url, cause));
+            }
+            Fate::Held(Hold::Diverted) => {
+                let cause = "an item's page redirects for the time being, so the item is kept until the next round confirms that";
                 self.census.shortfalls.add(1, Kind::GoneUnconfirmed.at(url, cause));
             }
             Fate::Held(Hold::Disallowed) => {

@@ -218,6 +218,18 @@ fn a_page_that_fails_says_nothing_about_its_item() {
 }
 
 #[test]
+fn one_temporary_redirect_deletes_nothing_and_is_reported() {
+    check(
+        |round| (round.page.state, round.page.root) = (State::Unread(Obstacle::Detour), Some(Root::Known)),
+        &[
+            ("the first", |_| {}, Held(Hold::Diverted)),
+            ("the second", |round| round.page.state = State::Redirects, Gone),
+            ("moved", Round::show_elsewhere, Present),
+        ],
+    );
+}
+
+#[test]
 fn a_disallowed_page_keeps_its_item() {
     check(
         |round| round.page.state = State::Unread(Obstacle::Robots),

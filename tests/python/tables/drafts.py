@@ -88,7 +88,7 @@ def test_a_clearance_with_redirects_ends_once_it_is_accepted(status):
     spider.round()
     site.routes |= {f"/p/{it}": Response(status=status, headers={"Location": "/"}) for it in range(24)}
     site.routes["/"] = html(links(*(f"/p/{it}" for it in range(24, 30))))
-    assert "gone_held" in spider.round() and len(spider.table()) == 30
+    assert ("gone_held" if status == 301 else "gone_unconfirmed") in spider.round() and len(spider.table()) == 30
     spider.round("--accept-gone")
     for _ in range(3):
         assert not spider.round() and len(spider.table()) == 6
@@ -101,7 +101,10 @@ def test_a_next_link_that_fails_cuts_the_listing_short(parameter):
         at = int(request.query.partition("=")[2] or 1)
         return NOT_FOUND if at == 3 else json_response({"hits": [{"id": at, "price": 1}], "next": f"/?{parameter}={at + 1}"})
 
-    assert Spider(Site({"/": answer}).url(), {**HITS, "follow": [{"json": "$.next"}]}).round() == {"listing_broken"}
+    spider = Spider(Site({"/": answer}).url(), {**HITS, "follow": [{"json": "$.next"}]})
+    assert spider.round() == {"listing_broken"}
+    # A pager that always links past its end must not hold back deletions for good.
+    assert not spider.round()
 
 
 @pytest.mark.parametrize(("cookie", "kinds", "count"), [("session=c0ffee42", {"pages_withheld"}, 0), ("currency=GBP; site_lang=en", set(), 4)])

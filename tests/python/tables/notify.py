@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from kit import Cluster, Gate, Response, Site, contains, dolomedes, wait_for
+from kit import Cluster, Gate, Response, Site, contains, dolomedes, json_response, wait_for, write_file
 from render.harness import LOCAL, QUICK
-from tables.harness import FIELDS, HITS, Spider, json_response
+from tables.harness import FIELDS, HITS, Postgres, Spider
 
 SECRET = "/hooks/s3cr3t"
 NAMED = {**HITS, "fields": {**FIELDS, "name": {"json": "$.name"}}}
@@ -56,7 +56,8 @@ def test_the_user_chooses_the_rounds(rounds, verdicts):
 
 
 def test_neither_an_outage_nor_a_crash_loses_a_message():
-    _, chat, spider = setting()
+    site, chat, spider = setting()
+    spider.arguments += ["--seeds", write_file("seeds.txt", site.url()), "--sink", Postgres().url]
     chat.routes[SECRET] = Response(status=503)
     assert not spider.round()
     contains(spider.stderr, "--notify could not deliver", "503")

@@ -153,6 +153,7 @@ async fn run_embedded(
     let offsets = (!config.fresh).then(|| config.data_dir.join("sinks"));
     tokio::select! {
         biased;
+        () = async {}, if config.run.only_reads => {}
         checked = Box::pin(dolomedes_sink::sink::check_crawl(config.sink_settings(), offsets.as_deref(), JOB)) => checked?.into_iter().for_each(|warning| watch.notify(warning)),
         () = stop.cancelled() => anyhow::bail!("stopped while checking the sinks; nothing was changed"),
     }

@@ -53,10 +53,16 @@ impl Notifier {
             let mut config = config.clone();
             (config.refresh, config.run.accept_gone, config.run.drop_excluded) = (false, false, false);
             config.run.only_reads = true;
-            run.crawl(config, |ended| {
+            config.seed_file = None;
+            let reported = run.crawl(config, |ended| {
                 self.end(&ended);
                 Ok(Exit::Done)
-            })?;
+            });
+            if let Err(error) = reported {
+                notice!(
+                    "warning: --notify cannot tell whether the last round has had its message: {error:#}"
+                );
+            }
         }
         self.store(&Outbox { is_owed: true, ..self.load().unwrap_or_default() })
     }

@@ -21,8 +21,16 @@ const MAX_AWAITED: usize = 16_384;
 #[derive(Clone)]
 pub(crate) struct Awaited {
     pub listed: Listed,
-    /// Whether the site has given a cursor or a link for it, so that it must exist.
-    is_promised: bool,
+    promise: Promise,
+}
+
+/// How the site has said that a page exists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Promise {
+    None,
+    Cursor,
+    /// By a link to the next page, in this round.
+    Link(u64),
 }
 
 pub(crate) struct Ends {
@@ -36,6 +44,21 @@ pub(crate) struct Ends {
 fn stem(url: &Url) -> &str {
     let path = url.path().trim_end_matches(".html").trim_end_matches(|c: char| !c.is_alphabetic());
     path.trim_end_matches("page").trim_end_matches(|c: char| !c.is_alphabetic())
+}
+
+/// The number in `?page=2`, `/page/2/` or `page-2.html`.
+fn page_number(url: &Url) -> Option<u64> {
+    let (_, rest) = url[url::Position::BeforePath..].rsplit_once("page")?;
+    rest.trim_start_matches(['d', '=', '/', '-', '_'])
+        .split(|c: char| !c.is_ascii_digit())
+        .next()?
+        .parse()
+        .ok()
+}
+
+fn differs_in_one_parameter(page: &Url, link: &Url) -> bool {
+    let others = link.query_pairs().filter(|pair| page.query_pairs().all(|own| own != *pair));
+    page.path() == link.path() && others.count() == 1
 }
 
 /// Whether a quoted attribute ends with this text.
@@ -129,7 +152,7 @@ impl Ends {
             layout: page.layout.clone()?,
             was_broken: false,
         };
-        if let Some(link) = self.await_next_pages(plan, &listed, output) {
+        if let Some(link) = self.await_next_pages(plan, rules, &listed, output) {
             listed.next_link = link;
         } else if let Some(last) = self
             .remembered(plan, rules)
@@ -188,18 +211,28 @@ impl Ends {
     }
 
     /// Returns the value for [`Listed::next_link`], if there is a next page.
-    fn await_next_pages(&self, plan: &Plan<'_>, listed: &Listed, output: &Output) -> Option<String> {
+    fn await_next_pages(
+        &self,
+        plan: &Plan<'_>,
+        rules: &RuleVersion,
+        listed: &Listed,
+        output: &Output,
+    ) -> Option<String> {
         let plain = dolomedes_rules::Request::default();
-        let add = |url: &Url, request, is_promised| {
+        let add = |url: &Url, request, promise| {
             if let Ok(url) = self.links.page_url(url.clone()) {
                 self.await_page(
                     (self.links.identity(url.as_str(), request), false),
-                    Awaited { listed: listed.clone(), is_promised },
+                    Awaited { listed: listed.clone(), promise },
                 );
             }
         };
         if let Some(next) = &output.found.next_page {
-            add(&next.url, &next.request, next.request.paging.is_none());
+            add(
+                &next.url,
+                &next.request,
+                if next.request.paging.is_none() { Promise::Cursor } else { Promise::None },
+            );
             return Some(String::new());
         }
         let mut found = None;
@@ -208,10 +241,10 @@ impl Ends {
             Vec::from_iter(links.chain(output.found.requests.iter().map(|it| (&it.url, &it.request))));
         // A rule that follows nothing else names the next page, whatever that calls its position.
         if let [(url, request)] = links[..]
-            && url.path() == plan.work.url.path()
-            && request.rules.iter().all(|rule| *rule == listed.rule)
+            && differs_in_one_parameter(&plan.work.url, url)
+            && rules.rules.meant_for(url, request).iter().any(|(name, _)| *name == listed.rule)
         {
-            add(url, request, true);
+            add(url, request, Promise::Link(plan.round()));
             found = Some(String::new());
         }
         for (url, request) in links {
@@ -220,7 +253,8 @@ impl Ends {
                 && url[url::Position::BeforePath..].contains("page")
                 && stem(url) == stem(&plan.work.url)
             {
-                add(url, request, true);
+                let is_next = page_number(url) == page_number(&plan.work.url).unwrap_or(1).checked_add(1);
+                add(url, request, if is_next { Promise::Link(plan.round()) } else { Promise::None });
                 found = url.as_str().rfind("page").map(|at| url.as_str()[at..].to_owned());
             }
         }
@@ -243,12 +277,16 @@ impl Ends {
             && let Some(listed) = self.expected(plan, rules)
             && plan.reach() != Reach::Unlinked
         {
-            self.await_page((target, true), Awaited { listed, is_promised: false });
+            self.await_page((target, true), Awaited { listed, promise: Promise::None });
         }
         if is_missing {
+            // Some pagers always link to a page behind the last. So a link counts only if its failure is news.
+            let is_news = plan.round() == 0 || plan.memory.listed.as_ref().is_some_and(|it| !it.was_broken);
             let promised = self
                 .awaited(plan)
-                .filter(|it| it.is_promised)
+                .filter(|it| {
+                    it.promise == Promise::Cursor || (is_news && it.promise == Promise::Link(plan.round()))
+                })
                 .map(|_| "the page that the listing names as a further one does not exist".to_owned());
             if let Some(cause) = promised.or_else(|| plan.request().paging.as_ref()?.deficit()) {
                 draft.diagnostics.lose(Kind::Listing, cause);
@@ -264,7 +302,7 @@ impl Ends {
             if let Some(page) = message.fingerprint {
                 self.await_page(
                     (page, false),
-                    Awaited { listed: self.expected(plan, rules)?, is_promised: false },
+                    Awaited { listed: self.expected(plan, rules)?, promise: Promise::None },
                 );
             }
             links.leads_to = message.fingerprint;

@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{BufWriter, Write as _},
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, ensure};
@@ -25,7 +26,9 @@ use crate::{
 
 /// How long the records of a round may take to become readable.
 const SETTLING_POLLS: u32 = 100;
-const POLL: std::time::Duration = std::time::Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(200);
+/// After this time, a message goes out without the changes that cannot be read.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// An outbox with the version of its checkpoint.
 pub(super) struct Stored {
@@ -90,7 +93,7 @@ impl Api {
         let Some(spec) = self.spec(job).await.ok().filter(|spec| spec.options.notify.is_some()) else {
             return Ok(());
         };
-        let _turn = self.notices.composing.lock().await;
+        let mut failing_since = self.notices.composing.lock().await;
         let Some(stamp) = self.stamp(job).await? else { return Ok(()) };
         if self.outbox(job).await?.outbox.stamp == stamp {
             return Ok(());
@@ -100,6 +103,15 @@ impl Api {
         let outlook = self.node.outlook(&queue).await?.context("the job no longer exists")?;
         let verdict = shortfalls::of_job(&self.node, &outlook.info).await?;
         let lines = self.all_lines(job, spec.options.rules_text.is_some()).await;
+        failing_since.retain(|_, since| since.elapsed() < 2 * PATIENCE);
+        if let Err(error) = &lines {
+            ensure!(
+                failing_since.entry(job.to_owned()).or_insert_with(Instant::now).elapsed() > PATIENCE,
+                "{error:#}"
+            );
+        }
+        failing_since.remove(job);
+
         let (name, own, wanted) = (
             job.to_owned(),
             format!("{} {stamp}", spec.hash_seed),
@@ -124,18 +136,24 @@ impl Api {
     /// Sends the messages that are due.
     pub(super) async fn deliver_notices(&self, job: &str) -> anyhow::Result<()> {
         let spec = self.spec(job).await?;
-        self.supervisor.policy.check(&spec.options)?;
         let Some(mut target) = dolomedes_crawl::config::notify::Target::of(&spec.options)? else {
             return Ok(());
         };
-        let mut authorities = tempfile::NamedTempFile::new()?;
-        authorities.write_all(spec.ca.as_bytes())?;
-        target.network.ca_file = (!spec.ca.is_empty()).then(|| authorities.path().to_owned());
+        let authorities = self.supervisor.policy.check(&spec.options).and_then(|()| {
+            let mut file = tempfile::NamedTempFile::new()?;
+            file.write_all(spec.ca.as_bytes())?;
+            target.network.ca_file = (!spec.ca.is_empty()).then(|| file.path().to_owned());
+            Ok(file)
+        });
 
         let mut stored = self.outbox(job).await?;
         while !stored.outbox.pending.is_empty() && stored.outbox.not_before_ms <= wall_ms() {
-            if !stored.outbox.deliver(&target, wall_ms()).await {
-                tracing::warn!(job, "{}", stored.outbox.error.as_deref().unwrap_or_default());
+            match &authorities {
+                Ok(_) => _ = stored.outbox.deliver(&target, wall_ms()).await,
+                Err(error) => stored.outbox.fail(&target, error, wall_ms()),
+            }
+            if let Some(error) = &stored.outbox.error {
+                tracing::warn!(job, "{error}");
             }
             self.store_outbox(&mut stored).await?;
         }
@@ -189,8 +207,8 @@ impl Api {
 /// What a node does for the notices of all jobs.
 #[derive(Default)]
 pub(in crate::api) struct Work {
-    /// One job's results are read at a time.
-    composing: tokio::sync::Mutex<()>,
+    /// One job's results are read at a time. It has the time since which those of each have been unreadable.
+    composing: tokio::sync::Mutex<std::collections::BTreeMap<String, Instant>>,
     /// The jobs that have a task.
     pub busy: std::sync::Mutex<std::collections::BTreeSet<String>>,
 }
