@@ -26,8 +26,9 @@ async def collect(client, site):
     rest = await use(client, "scrape", url=site.url(), offset=start["next_offset"])
     equal(((start["content"] + rest["content"]).count("é"), rest["next_offset"]), (6_000, None))
     each_once((await use(client, "map", url=site.url(), search="/p/"))["urls"], site.urls(*PRODUCTS))
+    wanted = [{**product, "url": site.url(path)} for path, product in PRODUCTS.items()]
     rules = (await use(client, "draft_rules", url=site.url("/p/1"), examples={"name": "Oak desk 1", "price": "101.5"}))["rules"]
-    equal([item["data"] for item in (await use(client, "try_rules", url=site.url("/p/2"), rules=rules))["items"]], [PRODUCTS["/p/2"]])
+    equal([item["data"] for item in (await use(client, "try_rules", url=site.url("/p/2"), rules=rules))["items"]], [wanted[2]])
     contains((await use(client, "rules_manual"))["content"], "css")
     for forbidden in ["allow_net", "sink", "ignore_robots"]:
         assert (await client.call_tool("start_job", {"urls": [site.url()], forbidden: True})).is_error
@@ -38,7 +39,7 @@ async def collect(client, site):
         page = await use(client, "job_results", job=job, cursor=cursor)
         items += [item["data"] for item in page["items"]]
         cursor = page["cursor"] if page["has_more"] or not page["job_has_ended"] else ""
-    equal(sorted(items, key=lambda item: item["price"]), list(PRODUCTS.values()))
+    equal(sorted(items, key=lambda item: item["price"]), wanted)
     contains(json.dumps(await use(client, "why", job=job, url=site.url("/p/1"))), "fetched")
 
 

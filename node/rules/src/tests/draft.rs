@@ -237,7 +237,7 @@ fn lists_are_read_as_they_are_written() {
         (
             format!("<table><tr><th>Town<th>Branch<th>Staff{towns}</table>"),
             6,
-            json!({"town": "Town 3", "branch": "South 3", "staff": "23"}),
+            json!({"town": "Town 3", "branch": "South 3", "staff": 23}),
         ),
         (
             format!(
