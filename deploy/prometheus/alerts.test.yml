@@ -16,6 +16,9 @@ tests:
       - {series: 'crawler_task_queue_capacity', values: 100+0x20}
       - {series: 'crawler_sink_failing', values: 0+0x20}
       - {series: 'crawler_parts_at_risk', values: 0+0x20}
+      - {series: 'crawler_round_incomplete', values: 0+0x17 1 1 1}
+      - {series: 'crawler_round_late', values: 0+0x17 1 1 1}
+      - {series: 'crawler_round_stalled_seconds', values: 0+60x20}
       - {series: 'crawler_raft_leader{instance="a"}', values: 1+0x20}
       - {series: 'crawler_raft_leader{instance="b"}', values: 0+0x20}
       - {series: 'up{job="dolomedes"}', values: 1+0x20}
@@ -59,6 +62,9 @@ tests:
       - {series: 'crawler_sink_blocked_records{crawl_job="paused"}', values: 5+0x20}
       - {series: 'crawler_snapshot_failing', values: 1+0x20}
       - {series: 'crawler_parts_at_risk', values: 1+0x20}
+      - {series: 'crawler_round_incomplete{crawl_job="a"}', values: 1+0x20}
+      - {series: 'crawler_round_late{crawl_job="a"}', values: 1+0x20}
+      - {series: 'crawler_round_stalled_seconds{crawl_job="a"}', values: 3600+60x20}
       - {series: 'crawler_snapshot_age_seconds', values: 201+0x20}
       - {series: 'crawler_snapshot_interval_seconds', values: 100+0x20}
     promql_expr_test:
@@ -78,3 +84,6 @@ tests:
           - {labels: '{alertname="DolomedesSnapshotFailing"}', value: 1}
           - {labels: '{alertname="DolomedesSnapshotOld"}', value: 1}
           - {labels: '{alertname="DolomedesResultsAtRisk"}', value: 1}
+          - {labels: '{alertname="DolomedesRoundIncomplete"}', value: 1}
+          - {labels: '{alertname="DolomedesRoundLate"}', value: 1}
+          - {labels: '{alertname="DolomedesRoundStuck"}', value: 1}

@@ -125,3 +125,30 @@ groups:
         annotations:
           summary: Results are damaged or have too few copies
           description: '`dolomedes cluster health` names the jobs, and `dolomedes job copies NAME` the cause.'
+
+      - alert: DolomedesRoundIncomplete
+        expr: max by (job, crawl_job) (crawler_round_incomplete) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last round of job {{ $labels.crawl_job }} is incomplete
+          description: '`dolomedes job show NAME` says what it lacks, and what to do.'
+
+      - alert: DolomedesRoundLate
+        expr: max by (job, crawl_job) (crawler_round_late) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A scheduled round of job {{ $labels.crawl_job }} has not started
+          description: The round before it may still be running. `dolomedes cluster health` has the cause.
+
+      - alert: DolomedesRoundStuck
+        expr: max by (job, crawl_job) (crawler_round_stalled_seconds) > 3600
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Job {{ $labels.crawl_job }} has finished no URL for over an hour
+          description: '`dolomedes job show NAME` says what it waits for.'

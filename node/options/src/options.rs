@@ -196,7 +196,7 @@ options! {
     NetworkOptions {
     /// User-Agent header; its first word, up to a `/`, selects the robots.txt rules
     #[arg(long, value_name = "TEXT", help_heading = "Politeness")]
-    user_agent: Option<String> [since 1;
+    user_agent: Option<String> [since 1, update 6;
             serve "The User-Agent header of the API's requests"],
     /// Allow a private or reserved address range, such as 127.0.0.0/8 (repeatable)
     #[arg(long, value_name = "CIDR", help_heading = "Network")]
@@ -343,7 +343,7 @@ options! {
     /// Also deliver records and items to parquet, csv, - (standard output; not for a job), clickhouse://HOST/DATABASE, postgres://HOST/DATABASE or s3://BUCKET/PREFIX (repeatable)
     #[arg(long, value_name = "SPEC", help_heading = "Files")]
     sink: Vec<String> [since 2, update 3
-            "Give the job's sink for the same database or bucket a new address, credentials or batch settings (repeatable)"],
+            "Add a sink of a kind that the job lacks, or give the one for the same database or bucket a new address, credentials or batch settings (repeatable)"],
     /// Disk space for records not yet delivered to every sink; fetching pauses when it is full [default: 1GiB]
     #[arg(long, value_name = "SIZE", value_parser = units::bytes, help_heading = "Files")]
     #[serde(deserialize_with = "units::de::bytes")]
@@ -416,7 +416,7 @@ options! {
     /// Skip URLs that match this regular expression (repeatable)
     #[arg(long, value_name = "RE", help_heading = "Scope")]
     exclude: Vec<String> [since 1, update 3
-            "Also skip URLs that match this regular expression, including queued ones; cannot be undone (repeatable)"],
+            "Also skip URLs that match this regular expression, including queued ones (repeatable)"],
     /// Also follow images, style sheets, scripts and media
     #[arg(long, help_heading = "Scope")]
     assets: bool [since 1],

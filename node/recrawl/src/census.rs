@@ -202,6 +202,8 @@ pub struct Census {
     pub(crate) has_retried_parent: bool,
     /// Those whose records are all lost.
     pub(crate) lost_workers: Vec<u64>,
+    /// The output may lack every item that was last claimed before this round.
+    pub(crate) loss_round: u64,
     /// Whether rules have made any request, so that a page may be forgotten because the one before it has failed.
     pub(crate) has_chains: bool,
     /// Whether any item has a row, so that the keys need a review.
@@ -229,6 +231,7 @@ impl Census {
             keeps_pages: has_rows,
             has_ended,
             accepts_gone: pass.accepts_gone,
+            loss_round: pass.loss_round.unwrap_or(0),
             follows_only: pass.rules.rules.follow_only(),
             ..Self::default()
         }
@@ -236,7 +239,7 @@ impl Census {
 
     /// Takes a page of the queue at position `shard`. Returns whether there is room for more.
     pub fn add(&mut self, pass: &Pass<'_>, roots: &Roots, shard: usize, entry: PageEntry) -> bool {
-        self.add_page(entry, roots, (shard as u8, &pass.shards[shard]), pass.rules);
+        self.add_page(entry, roots, (shard as u8, &pass.shards[shard]), pass);
         let size = self.pages.len() + self.sightings.len() + self.unkeyed.len() + self.listings.size;
         size + self.targets.len() + self.landings.len() <= MAX_ENTRIES
     }
@@ -260,8 +263,9 @@ impl Census {
         mut entry: PageEntry,
         roots: &Roots,
         (shard, status): (u8, &Status),
-        rules: &RuleVersion,
+        pass: &Pass<'_>,
     ) {
+        let rules = pass.rules;
         let id = short(entry.page);
         let root = roots.of(&entry);
         let is_reached = root.is_some_and(|root| root != Root::Known);
@@ -272,6 +276,10 @@ impl Census {
             self.doubts.is_outdated |= is_reached && (self.has_ended || !entry.is_dependent);
             return self.pages.extend((self.keeps_pages && root.is_some()).then_some(page));
         };
+        if root.is_some() && (pass.is_retired)(&stock.latest.url) {
+            return self.add_retired(page, &stock, pass);
+        }
+
         let Stock { history, latest, .. } = &stock;
         page.state = State::of(&stock);
         let is_refused = latest.is_refused && (history.streak > 1 || self.accepts_gone);
@@ -333,6 +341,23 @@ impl Census {
             }
             self.add_failures(id, stock);
         }
+        self.pages.extend(self.keeps_pages.then_some(page));
+    }
+
+    /// A page of a removed site counts as excluded, also if nothing requests it any more. It casts no doubt on the other sites.
+    fn add_retired(&mut self, page: Page, stock: &Stock, pass: &Pass<'_>) {
+        let last = stock.earlier.as_ref().filter(|_| stock.is_hidden()).unwrap_or(&stock.latest);
+        for rule in &last.rules {
+            if !pass.drops_excluded && last.rules_version == pass.rules.id {
+                self.counts.entry(rule.name.clone()).or_default().add(rule, &last.url);
+            } else if pass.drops_excluded && rule.keys.is_empty() {
+                self.stranded += rule.items;
+            }
+        }
+
+        let state = State::Unread(Obstacle::Exclusion);
+        let (attempt, ended_at) = (stock.history.latest.attempt, stock.history.at);
+        let page = Page { root: Some(Root::FormerSeed), state, attempt, ended_at, ..page };
         self.pages.extend(self.keeps_pages.then_some(page));
     }
 

@@ -58,6 +58,16 @@ pub struct Baseline {
     /// Those of the last sound round.
     #[prost(uint64, tag = "3")]
     pub(crate) last_repeated: u64,
+    /// The last [`Pass::loss_round`](crate::Pass::loss_round).
+    #[prost(uint64, tag = "4")]
+    pub(crate) loss_round: u64,
+}
+
+impl Baseline {
+    /// The job's `loss_round`, if it has begun and no pass has concluded since.
+    pub fn unrepaired(&self, loss_round: u64, round: u64) -> Option<u64> {
+        (self.loss_round < loss_round && loss_round <= round).then_some(loss_round)
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

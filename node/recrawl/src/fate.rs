@@ -81,7 +81,7 @@ fn of_tombstone(pass: &Pass<'_>, row: &KeyRow) -> Fate<'static> {
     let Some(gone_in) = row.gone_in else { return Fate::Settled(Some(Edit::Delete(()))) };
     let backlogs = || pass.shards.iter().map(|status| status.backlog);
     match row.batch {
-        _ if backlogs().any(|it| it.lost_at.is_some()) => Fate::Gone,
+        _ if pass.loss_round.is_some() || backlogs().any(|it| it.lost_at.is_some()) => Fate::Gone,
         Some(batch) if backlogs().any(|it| it.last_batch == batch) => Fate::Settled(Some(Edit::Written(()))),
         Some(_) => Fate::Gone,
         None => {

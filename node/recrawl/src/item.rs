@@ -123,9 +123,12 @@ pub(crate) fn best<'c>(census: &'c Census, key: u64, row: &KeyRow) -> Option<(&'
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, found)| found)
 }
 
-/// Whether the last change of a key was claimed by an attempt that has no record.
+/// Whether the last change of a key was claimed by an attempt that has no record, or may have none.
 pub(crate) fn is_unwritten(census: &Census, row: &KeyRow) -> bool {
     let Some(writer) = row.writer else { return false };
+    if row.round < census.loss_round {
+        return true;
+    }
     let losses = census.page(short(writer.page)).and_then(|page| page.losses.as_ref());
     census.lost_workers.contains(&writer.worker)
         || losses.is_some_and(|losses| losses.include(writer.attempt))

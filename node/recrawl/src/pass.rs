@@ -25,6 +25,10 @@ pub struct Pass<'a> {
     pub drops_excluded: bool,
     /// Whether other nodes crawl the job too.
     pub has_peers: bool,
+    /// If records were lost, and no pass has made up for them yet: the round from which all is written again.
+    pub loss_round: Option<u64>,
+    /// Whether the user has removed the site of a URL.
+    pub is_retired: &'a (dyn Fn(&str) -> bool + Sync),
 }
 
 impl Pass<'_> {

@@ -45,6 +45,8 @@ pub struct Review<'a> {
     blank_pages: BTreeMap<String, (u64, String)>,
     unconfirmed: (u64, String),
     excluded: (u64, String),
+    /// The items that stay, but whose lines may be lost.
+    unwritten: (u64, String),
     out_of_sight: u64,
     /// Whether any item may be gone.
     pub has_gone: bool,
@@ -70,6 +72,7 @@ impl<'a> Review<'a> {
             blank_pages: BTreeMap::new(),
             unconfirmed: Default::default(),
             excluded: Default::default(),
+            unwritten: Default::default(),
             out_of_sight: 0,
             has_gone: false,
             messages: Vec::new(),
@@ -92,6 +95,11 @@ impl<'a> Review<'a> {
         );
         let has_vanished = matches!(fate, Fate::Vanished | Fate::Held(Hold::Blank | Hold::StillLinked));
         let url = &entry.row.url;
+        // `Edit::Rewrite` leaves an empty digest.
+        let lacks_line = wanted.is_some() || (!is_unkeyed && entry.row.digest.as_deref() == Some(&[]));
+        if lacks_line && matches!(fate, Fate::Present { repeat: None, .. } | Fate::Held(_)) {
+            count_example(&mut self.unwritten, 1, url);
+        }
         match fate {
             Fate::Present { edit, repeat } => {
                 self.repeats.extend(repeat.map(|page| short(page.id)));
@@ -163,6 +171,10 @@ impl<'a> Review<'a> {
             );
             census.shortfalls.add(1, Kind::GoneUnconfirmed.at(url, &cause));
         }
+        if let (count @ 1.., url) = &self.unwritten {
+            let cause = "an item may be missing or outdated, because records were lost, and its page has not given it since";
+            census.shortfalls.add(*count, Kind::ItemsLost.at(url, cause));
+        }
         if self.out_of_sight > 0 && census.doubts.is_open {
             self.messages.push(Message::Notice(format!(
                 "{} items were not found, but are not marked as gone, because a budget, `max`, the depth, the scope or a skipped action ends a listing early",
@@ -171,7 +183,7 @@ impl<'a> Review<'a> {
         }
         if let (count @ 1.., url) = &self.excluded {
             let text = format!(
-                "{count} items keep their old values, because --exclude covers their pages, such as {url}; a run with --drop-excluded removes them"
+                "{count} items keep their old values, because --exclude covers their pages or their site was removed, such as {url}; a run with --drop-excluded removes them"
             );
             self.messages.push(Message::Warning("items", text));
         }
@@ -216,6 +228,7 @@ impl<'a> Review<'a> {
 
     /// Compares the round with the last sound one, which it may replace.
     pub fn conclude(&mut self, baseline: &mut Baseline) {
+        baseline.loss_round = self.pass.loss_round.unwrap_or(baseline.loss_round);
         self.check_rules(baseline);
         self.check_listings(baseline);
         self.warn_of_rules_without_results();

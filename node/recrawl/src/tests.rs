@@ -116,6 +116,8 @@ impl Round {
             accepts_gone: self.accepts_gone,
             drops_excluded: self.drops_excluded,
             has_peers: self.has_peers,
+            loss_round: None,
+            is_retired: &|_| false,
         };
         let label = Label { rule: self.rule.to_owned(), missed_in: self.missed_in, ..Label::default() };
         let outcome =

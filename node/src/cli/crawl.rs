@@ -33,6 +33,12 @@ pub(super) struct CrawlArgs {
     /// Like --refresh, but read the pages from this crawl's WARC files and download nothing, as after an edit of the rules
     #[arg(long, conflicts_with_all = ["fresh", "every", "retry_failed"], help_heading = "Recrawl")]
     reextract: bool,
+    /// Remove the seeds, `start` URLs, exclusions and sinks of earlier runs that this one lacks, and show the difference
+    #[arg(long, conflicts_with = "fresh", help_heading = "Recrawl")]
+    apply: bool,
+    /// With --apply, only show the difference
+    #[arg(long, requires = "apply", help_heading = "Recrawl")]
+    dry_run: bool,
     /// Exit with 3 if the result is incomplete
     #[arg(long, help_heading = "Output")]
     strict: bool,
@@ -64,6 +70,8 @@ pub(super) fn run(
         name,
         save,
         reextract,
+        apply,
+        dry_run,
         strict,
         http,
         handlers,
@@ -84,6 +92,14 @@ pub(super) fn run(
     let mut config = config::resolve::resolve_with_requests(options, requests).map_err(Usage)?;
     if only_prunes {
         return prune(&config).map(|()| Exit::Done);
+    }
+    if apply {
+        config.applies = true;
+        config.sinks.allow_removal();
+    }
+    if dry_run {
+        let json = config.output.json;
+        return super::differences::print(&dolomedes_crawl::crawl::differences(config)?, json);
     }
     if reextract {
         read_from_archive(&mut config).map_err(Usage)?;

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_items::{FILE, GONE_FILE, RuleVersion};
 use dolomedes_netproto::wire::{
-    Client,
+    Client, ClientError,
     v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
 };
 use dolomedes_results::{CurrentItems, Item, Lines};
@@ -77,6 +77,17 @@ pub(super) fn files_in(out: &Path) -> anyhow::Result<Lines> {
 }
 
 pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> anyhow::Result<Exit> {
+    let lines = match receive(client, name).await {
+        // Retention has expired the cursor, which it does at most once in a round.
+        Err(error) if matches!(error.downcast_ref(), Some(ClientError::Refused(status)) if status.code() == tonic::Code::InvalidArgument) => {
+            receive(client, name).await?
+        }
+        lines => lines?,
+    };
+    table.write(lines, name)
+}
+
+async fn receive(client: &Client, name: &str) -> anyhow::Result<Lines> {
     const TEMPORARY: &str = "cannot use a temporary file; free some space, or set TMPDIR";
     let mut file = BufWriter::new(tempfile::tempfile().context(TEMPORARY)?);
     let mut report = counter("lines received");
@@ -103,7 +114,7 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
                 }
             };
             let reply = client.with_members(read).await?.into_inner();
-            const REMEDY: &str = "for the rest, run `job export --partial` and then `dolomedes items`";
+            const REMEDY: &str = "`job refresh` writes the items again; for the rest without it, run `job export --partial` and then `dolomedes items`";
             ensure!(reply.problems.is_empty(), "{}; {REMEDY}", reply.problems.join("; "));
             ensure!(
                 is_gone || reply.missing_records == 0,
@@ -127,13 +138,13 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
                 );
                 eprintln!(
                     "warning: removed nodes had records of earlier rounds, so items may be missing or outdated; `job refresh {name}` \
-                     brings back those with a key"
+                     brings them back"
                 );
             }
             break;
         }
     }
-    table.write(Lines::of([(format!("job {name}"), file.into_inner().context(TEMPORARY)?)])?, name)
+    Ok(Lines::of([(format!("job {name}"), file.into_inner().context(TEMPORARY)?)])?)
 }
 
 impl TableArgs {

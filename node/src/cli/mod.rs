@@ -9,6 +9,7 @@ mod changes;
 mod child;
 mod cluster;
 mod crawl;
+mod differences;
 mod extract;
 mod fetch;
 mod generate;

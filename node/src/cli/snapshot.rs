@@ -36,7 +36,7 @@ enum SnapshotCommand {
         #[arg(long, conflicts_with = "keep")]
         local: bool,
         /// Also save the results of all jobs, so that a restore need not fetch them again; uploads only what is new
-        #[arg(long, conflicts_with = "local")]
+        #[arg(long)]
         with_results: bool,
         /// Print one JSON object
         #[arg(long)]
@@ -101,7 +101,15 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                     eprintln!("{} of results saved so far", HumanBytes(bytes));
                 }
             };
-            let results = if with_results { Some(Results::list(&client, progress).await?) } else { None };
+            let results = match (with_results, local) {
+                (false, _) => None,
+                (true, false) => Some(Results::list(&client, progress).await?),
+                (true, true) => {
+                    let nodes = super::cluster::health::fetch(&client).await?.nodes;
+                    let up = Vec::from_iter(nodes.iter().filter(|node| node.up).map(|node| node.id));
+                    Some(Results::on_survivors(&client, &up, progress).await?)
+                }
+            };
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
             let saved = save(&store, parts, keep, results).await?;
@@ -109,6 +117,11 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                 eprintln!(
                     "warning: the groups were not copied at one moment; a restored job with shards can lack links, unless it fetches \
                      all its pages again"
+                );
+            }
+            if local && !with_results {
+                eprintln!(
+                    "warning: the snapshot lacks the results of jobs; pass --with-results to keep those that have survived"
                 );
             }
             let output = if json {

@@ -32,7 +32,7 @@ def truth(request):
 TITLES = {"name": "page", "match": {"url": "/a/"}, "key": ["url"], "fields": {"url": {"template": "{{ url }}"}, "title": {"css": "title"}}}
 
 
-@pytest.mark.parametrize("lie", [None, Response(status=403), html("Accept the terms"), redirect("http://portal.example/")])
+@pytest.mark.parametrize("lie", [None, Response(status=403), Response(status=511), Response(status=407), html("Accept the terms"), redirect("http://portal.example/")])
 def test_another_node_gets_the_pages_and_health_names_the_first(lie):
     web = Web(24, lambda _: lie, "--rules", rule_file(TITLES))
     web.cluster("job", "wait", "a", "--strict")
@@ -65,6 +65,13 @@ def test_one_sites_ban_is_not_tried_from_another_node():
     web = Web(1, lambda _: Response(status=403))
     assert [it["kind"] for it in web.cluster.json("job", "wait", "a", code=None)["shortfalls"]] == ["status_403"]
     assert len(web.site.log) == 2
+
+
+@pytest.mark.parametrize("status", [502, 511])
+def test_a_gateway_is_passed_for_a_single_site_too(status):
+    web = Web(1, lambda _: Response(status=status), "--rules", rule_file(TITLES))
+    web.cluster("job", "wait", "a", "--strict")
+    assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 5
 
 
 def test_what_only_one_node_misses_is_not_deleted():

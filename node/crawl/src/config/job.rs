@@ -53,6 +53,36 @@ pub struct JobSpec {
     /// The last run's values of the options whose change gets a warning.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_run: BTreeMap<String, String>,
+    /// The directories of the rules' `start` in the last run, as far as they fit.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub starts: BTreeSet<String>,
+    /// What earlier changes have left behind.
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub history: History,
+}
+
+/// What the changes and losses of a crawl or job mean for its later visits.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct History {
+    /// The directories of the seeds that were removed.
+    pub retired: Vec<String>,
+    /// A page whose last visit had a lower one is downloaded in full, and all its items are written, changed or not.
+    pub generation: u32,
+    /// The round that makes up for the latest loss of records, or 0.
+    pub loss_round: u64,
+}
+
+impl History {
+    /// Whether nothing has changed or was lost.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Has each page's next visit write all that it finds.
+    pub fn write_again(&mut self) {
+        self.generation = self.generation.saturating_add(1);
+    }
 }
 
 impl JobSpec {
@@ -75,6 +105,8 @@ impl JobSpec {
             hash_seed: 0,
             renders,
             last_run: BTreeMap::new(),
+            starts: BTreeSet::new(),
+            history: History::default(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The validated configuration of a crawl. [`resolve`] makes it from options.
 
 mod bounds;
+pub mod difference;
 mod job;
 mod network;
 pub mod notify;
@@ -20,7 +21,7 @@ use dolomedes_sink::sink::{SinkConfig, SinkSettings};
 
 pub(crate) use self::run::MAX_CONCURRENCY;
 pub use self::{
-    job::JobSpec,
+    job::{History, JobSpec},
     network::{NetworkConfig, USER_AGENT},
     preset::Preset,
     render::{RenderConfig, browsers},
@@ -38,6 +39,8 @@ pub struct CrawlConfig {
     pub retry_failed: bool,
     /// Revisit the URLs of a finished crawl.
     pub refresh: bool,
+    /// Remove the seeds, exclusions and sinks that this run lacks.
+    pub applies: bool,
     /// A file of further seeds; `-` is standard input.
     pub seed_file: Option<PathBuf>,
     /// What is crawled; stored with the job and compared when it is resumed.

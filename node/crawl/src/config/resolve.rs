@@ -164,6 +164,7 @@ pub fn job(
         sinks: SinkConfig::parse(options)?,
         retry_failed: false,
         refresh: false,
+        applies: false,
         seed_file: None,
         notify: super::notify::Target::of(options)?,
         job: JobSpec::new(seeds, options, render.is_enabled, out),

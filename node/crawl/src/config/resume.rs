@@ -119,8 +119,9 @@ impl JobSpec {
         ensure!(
             changed.is_empty(),
             "the data directory holds a crawl that was started with a different {}; repeat the original \
-             options, pass --fresh to start over, or choose another --data-dir",
-            changed.join(", ")
+             options, pass --fresh to start over, or choose another --data-dir{}",
+            changed.join(", "),
+            if changed == ["--exclude"] { "; --apply removes an exclusion" } else { "" }
         );
         Ok(())
     }

@@ -2,6 +2,7 @@
 //! of the scheduler and the [stages](crate::stages); see ARCHITECTURE.md.
 
 mod advice;
+mod apply;
 mod driver;
 pub mod explain;
 mod large_bodies;
@@ -32,17 +33,19 @@ use dolomedes_sink::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::{
-    driver::Driver,
-    preflight::{Causes, Preflight},
-    visit::Stages,
-};
 pub use self::{
+    apply::differences,
     open::{AttachedJob, queue_rules, random_seed},
     recrawl::schedule_commands,
     retention::prune,
     scraper::{Refusal, Scrape, Scraper, failure_kind},
     single::{Gate, Single, SinglePage, Step},
+    start::directories as start_directories,
+};
+use self::{
+    driver::Driver,
+    preflight::{Causes, Preflight},
+    visit::Stages,
 };
 use crate::{
     config::{CrawlConfig, MAX_CONCURRENCY},
@@ -69,7 +72,10 @@ use crate::{
 };
 pub use crate::{
     frontier::{Frontier, ReadItems, ShardOf, Shared},
-    links::hsts::Hsts,
+    links::{
+        hsts::Hsts,
+        retired::{self, Retired},
+    },
     model::{
         challenge::vendor as challenge_vendor,
         diagnostics::Diagnostics,
@@ -150,6 +156,7 @@ async fn run_embedded(
         .await
         .transpose()
         .map_err(dolomedes_options::Usage)?;
+    apply::check_seed_file(&config, seed_file.as_ref())?;
     let offsets = (!config.fresh).then(|| config.data_dir.join("sinks"));
     tokio::select! {
         biased;
@@ -324,6 +331,7 @@ fn scheduler_for(
     let mut scheduler = HostScheduler::new(limits);
     scheduler.set_rejection_rules(run.breaker);
     scheduler.set_identity(stages.requester.identity);
+    scheduler.set_retired(stages.links.retired.clone());
     if let Some(node) = frontier.node() {
         scheduler.set_node(node);
     }
@@ -399,6 +407,7 @@ async fn work_on(
     let mut attached = attached;
     attached.spec.seeds.extend(roots);
     let scope_seeds = attached.spec.seeds.clone();
+    let history = attached.spec.history.clone();
     let open::Job { consumer, spool, mut supervisor, rules, already_finished } =
         open::open(frontier, dirs, attached, config, version.as_deref().map(|it| (it, today)), &watch, clock)
             .await?;
@@ -428,7 +437,7 @@ async fn work_on(
         let stages = Arc::new(Stages {
             stores_images: config.job.assets || config.render.images,
             replay,
-            planner: Planner::new(config, &scope_seeds, rules.clone()),
+            planner: Planner::new(config, &scope_seeds, history.generation, rules.clone()),
             large_sitemaps: LargeSitemaps::new(config.network.max_body),
             large_bodies: large_bodies::LargeBodies::new(config, frontier, &dirs.spool)
                 .filter(|_| has_rounds),
@@ -472,6 +481,7 @@ async fn work_on(
             queue,
             worker: dirs.worker,
             run: run.clone(),
+            loss_round: history.loss_round,
             seeds: rules.seed_ids(config),
             links: rules.clone(),
             extractor: extractor.clone(),
@@ -500,12 +510,13 @@ async fn work_on(
             scheduler.set_exclusions(exclusions);
         }
 
-        // The node starts the job again, and then enables its rounds and their reconciliation.
+        // The node starts the job again, and then enables its rounds and their reconciliation, or queues a new `start`.
         let restart = async |frontier: Frontier| {
-            if let Some(version) = awaited_version {
-                recrawl::until_upgraded(&frontier, version).await;
-                stop.cancel();
+            tokio::select! {
+                () = recrawl::until_upgraded(&frontier, awaited_version.unwrap_or(0)), if awaited_version.is_some() => {}
+                () = extractor.new_start.cancelled() => {}
             }
+            stop.cancel();
             std::future::pending::<Infallible>().await
         };
         let (restart, stop) = (restart(frontier.clone()), stop.clone());

@@ -26,9 +26,9 @@ use dolomedes_storage::{
     spool::{Spool, SpoolReader},
 };
 
-use super::{Ended, RunResult, recrawl};
+use super::{Ended, RunResult, apply, recrawl};
 use crate::{
-    config::{CrawlConfig, JobSpec},
+    config::{CrawlConfig, History, JobSpec},
     frontier::Frontier,
     links::rules::LinkRules,
     model::job::{JOB, JobDirs},
@@ -148,8 +148,8 @@ pub(crate) async fn open(
     let today = rules_and_day.and_then(|(_, today)| today);
     let AttachedJob { queue, spec, before } = job;
     // The scope is that of all seeds that the job ever had.
-    let whole =
-        CrawlConfig { job: JobSpec { seeds: spec.seeds.clone(), ..config.job.clone() }, ..config.clone() };
+    let job = JobSpec { seeds: spec.seeds.clone(), history: spec.history.clone(), ..config.job.clone() };
+    let whole = CrawlConfig { job, ..config.clone() };
     let mut rules = LinkRules::new(&whole, spec.hash_seed, year(clock))?;
     rules.streamed_sites.load(frontier, &dirs.job).await?;
 
@@ -202,7 +202,7 @@ pub(crate) async fn open(
         ));
     }
     watch.set_delivery(outputs.progress.clone());
-    for name in &outputs.late {
+    for name in outputs.late.iter().filter(|_| !in_cluster && !config.applies) {
         watch.notify(format!(
             "warning: sink {name} gets only pages that are not fetched yet; use --fresh to start over"
         ));
@@ -312,7 +312,8 @@ pub(crate) async fn take_job(
     })?;
     let Some((queue, spec, info)) = stored else {
         let mut spec = JobSpec { hash_seed: random_seed()?, seeds: Vec::new(), ..config.job.clone() };
-        store_seeds(&mut spec, &config.job.seeds);
+        apply::update(&mut spec, config)?;
+        spec.history = History::default();
         spec.begin_run(config);
         let create = Command::CreateQueue {
             name: JOB.to_owned(),
@@ -326,12 +327,9 @@ pub(crate) async fn take_job(
     };
     let mut spec: JobSpec = serde_json::from_slice(&spec)
         .context("this release cannot read the job spec in the data directory")?;
-    // Further exclusions apply to the queued URLs too.
-    if spec.exclude.iter().all(|pattern| config.job.exclude.contains(pattern)) {
-        spec.exclude.clone_from(&config.job.exclude);
+    for difference in apply::update(&mut spec, config)? {
+        watch.notify(difference.to_string());
     }
-    spec.check_resumable(&config.job)?;
-    store_seeds(&mut spec, &config.job.seeds);
     let has_results = info.counters.accepted > info.counters.ready;
     let old_rules = spec.last_run.get("rules").cloned();
     spec.begin_run(config)
@@ -359,7 +357,7 @@ pub(crate) async fn take_job(
 }
 
 /// Adds new seeds to the spec as long as they fit.
-fn store_seeds(spec: &mut JobSpec, seeds: &[String]) {
+pub(super) fn store_seeds(spec: &mut JobSpec, seeds: &[String]) {
     let json_bytes = |seed: &String| seed.len() + r#""","#.len();
     let mut known: HashSet<String> = spec.seeds.iter().cloned().collect();
     let mut bytes: usize = spec.seeds.iter().map(json_bytes).sum();

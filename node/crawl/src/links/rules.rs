@@ -3,7 +3,10 @@
 mod built;
 mod source;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use dolomedes_document::{
     trap::{Detector, TrapRules},
@@ -30,6 +33,7 @@ use super::{
     fold::SeedOrigins,
     hsts::Hsts,
     prefix::{self, SeedDirectories},
+    retired::Retired,
 };
 use crate::{
     config::{CrawlConfig, JobSpec, Reach},
@@ -63,6 +67,7 @@ pub(crate) struct LinkRules {
     pub reach: Reach,
     /// What the seeds that are not stored with the job add to the scope.
     pub streamed_sites: Sites,
+    pub retired: Arc<Retired>,
     /// Present with `--fold-twins`.
     seed_origins: Option<SeedOrigins>,
     /// Present with `--scope prefix`.
@@ -176,6 +181,7 @@ impl LinkRules {
             scope_kind: job.scope,
             reach: config.run.reach.clone(),
             streamed_sites: Sites::new(job.scope, hash_seed),
+            retired: Arc::new(Retired::new(job.scope, &job.history.retired, &job.seeds)),
             seed_origins: job.fold_twins.then(|| SeedOrigins::new(&job.seeds)),
             seed_directories: (job.scope == ScopeKind::Prefix).then(|| SeedDirectories::new(&job.seeds)),
             front_pages: (job.seeds.iter().flat_map(|seed| Url::parse(seed)).filter(is_front_page))

@@ -14,6 +14,8 @@ pub(crate) enum Symptom {
     Handler = 2,
     /// A page has lost items.
     Missing = 3,
+    /// The answer has a status that gateways and proxies give.
+    Gateway = 4,
 }
 
 /// What it means if a page is denied to a crawl with credentials.

@@ -52,6 +52,9 @@ pub(crate) struct Body {
     /// Whether some of its links were skipped as a trap.
     #[prost(bool, tag = "13")]
     pub has_trap: bool,
+    /// See [`History::generation`](crate::config::History::generation).
+    #[prost(uint32, tag = "14")]
+    pub generation: u32,
 }
 
 /// What is stored with a URL in the frontier.

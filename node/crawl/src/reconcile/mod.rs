@@ -49,6 +49,8 @@ pub(crate) struct Reconciler {
     pub queue: QueueId,
     pub worker: u64,
     pub run: RunConfig,
+    /// See [`History::loss_round`](crate::config::History::loss_round).
+    pub loss_round: u64,
     /// See [`LinkRules::seed_ids`].
     pub seeds: HashSet<u64>,
     /// Has the requests of `start`, which may change with the day.

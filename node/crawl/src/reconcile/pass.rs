@@ -55,6 +55,8 @@ pub(super) async fn run(
         accepts_gone: own.run.accept_gone,
         drops_excluded: own.run.drop_excluded,
         has_peers: own.frontier.crawlers() > 1,
+        loss_round: baseline.unrepaired(own.loss_round, last.status.round),
+        is_retired: &|url| own.links.retired.covers_text(url),
     };
     let scanner = Scanner { own, orders, pass, head, shards: own.frontier.with_siblings() };
 

@@ -45,6 +45,7 @@ use super::{
     weight::{HealthSignal, WeightChange},
 };
 use crate::{
+    links::retired::Retired,
     model::{
         bottleneck::Bottleneck,
         error_code::NotRequested,
@@ -137,6 +138,7 @@ pub struct HostScheduler {
     rejection_rules: RejectionRules,
     /// Queued links outside this scope are not requested.
     exclusions: Option<Scope>,
+    retired: Arc<Retired>,
     identity: Option<Identity>,
     prefetch: Option<Prefetch>,
     /// Until when the host that was released last has to wait, and why.
@@ -189,6 +191,7 @@ impl HostScheduler {
             run: 0,
             rejection_rules: RejectionRules::default(),
             exclusions: None,
+            retired: Arc::default(),
             identity: None,
             prefetch: None,
             released_wait: None,
@@ -366,8 +369,9 @@ impl HostScheduler {
             }
             // The next URL may belong to the broken section that opened the breaker, so it says little about the host.
             let probe = host.pace.breaker(now) == BreakerState::HalfOpen;
+            let is_retired = host.queue.front().is_some_and(|work| self.retired.covers(&work.url));
             let verdict = match &host.robots {
-                _ if given_up.is_some() || !self.limits.robots && !probe => None,
+                _ if is_retired || given_up.is_some() || !self.limits.robots && !probe => None,
                 Robots::Known(verdict) if verdict.is_fresh(now) && !probe => Some(verdict.clone()),
                 Robots::Fetching(_) => continue,
                 Robots::Known(_) | Robots::Unknown => {
@@ -414,21 +418,21 @@ impl HostScheduler {
             // Seeds, sitemaps and redirects have exemptions, which were decided when they were queued.
             let is_link =
                 work.task.kind == TaskKind::Page && !work.task.is_seed() && work.task.via.is_empty();
-            let excluded =
-                self.exclusions.as_ref().filter(|scope| is_link && !scope.check(&work.url).is_in());
-            let start =
-                match excluded.map(|_| NotRequested::Excluded).or(given_up).or(suspect).or_else(forbidden) {
-                    Some(reason) => Start::Settle { host: id, lease, work, reason: reason.as_str() },
-                    None => {
-                        host.pace.on_start(now);
-                        if class == Class::Dead {
-                            self.retrying.insert(id);
-                        }
-                        let paced = host.pace.delay_ms() > 0;
-                        self.update_group(id, GroupEvent::Started, now);
-                        Start::Fetch { host: id, lease, work, paced }
+            let is_excluded =
+                is_link && self.exclusions.as_ref().is_some_and(|scope| !scope.check(&work.url).is_in());
+            let excluded = (is_retired || is_excluded).then_some(NotRequested::Excluded);
+            let start = match excluded.or(given_up).or(suspect).or_else(forbidden) {
+                Some(reason) => Start::Settle { host: id, lease, work, reason: reason.as_str() },
+                None => {
+                    host.pace.on_start(now);
+                    if class == Class::Dead {
+                        self.retrying.insert(id);
                     }
-                };
+                    let paced = host.pace.delay_ms() > 0;
+                    self.update_group(id, GroupEvent::Started, now);
+                    Start::Fetch { host: id, lease, work, paced }
+                }
+            };
             self.reschedule(id, now);
             return Some(start);
         }
@@ -437,6 +441,11 @@ impl HostScheduler {
     /// Skips the queued links that are outside `scope`, for a job whose `--exclude` can grow.
     pub(crate) fn set_exclusions(&mut self, scope: Scope) {
         self.exclusions = Some(scope);
+    }
+
+    /// Sends no request for these sites, not even for robots.txt.
+    pub(crate) fn set_retired(&mut self, retired: Arc<Retired>) {
+        self.retired = retired;
     }
 
     /// Records that the host's latest request was written to its connection.
@@ -490,6 +499,7 @@ impl HostScheduler {
             self.review_robots_redirect(id);
         }
         self.review_reach(id, if is_cut_short { FetchResult::Failed } else { result }, now);
+        self.review_robots_gateway(id, result, now);
         self.reclassify(id, now);
         self.take_signal(id, signal, now);
         self.after_robots(id, now);

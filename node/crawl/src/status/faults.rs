@@ -34,6 +34,9 @@ impl Watch {
         let (cause, remedy) = match symptom {
             Symptom::Unreachable => ("gets no response from", "check its name servers, routes and firewall"),
             Symptom::Filtered => ("gets the answer of a filter or a portal in place of", "check its network"),
+            Symptom::Gateway => {
+                ("is turned away by a gateway on its way to", "check its network and its proxy")
+            }
             Symptom::Handler => ("has a handler that fails on", "check what is installed there"),
             Symptom::Missing => {
                 ("misses pages of", "if the site differs by region, give the job a --node-zone")

@@ -81,6 +81,14 @@ pub enum Kind {
     TableUnchecked,
     /// A later round has not got a single page.
     NothingReached,
+    /// No node that answers has a copy of some records.
+    RecordsUnavailable,
+    /// Every copy of some records is damaged.
+    RecordsDamaged,
+    /// Records of earlier rounds were lost, and no round has begun since.
+    RecordsLost,
+    /// A round has not found the items again whose records were lost.
+    ItemsLost,
 }
 
 impl Kind {
@@ -119,6 +127,10 @@ impl Kind {
             Self::Unstable => "listing_unstable",
             Self::Disallowed => "items_disallowed",
             Self::NothingReached => NOTHING_REACHED,
+            Self::RecordsUnavailable => "records_unavailable",
+            Self::RecordsDamaged => "records_damaged",
+            Self::RecordsLost => "records_lost",
+            Self::ItemsLost => "items_lost",
         })
     }
 
@@ -176,6 +188,16 @@ impl Kind {
             }
             Self::NothingReached => {
                 "ask `dolomedes why` or `job why` about a seed, which robots.txt may now disallow"
+            }
+            Self::RecordsUnavailable => {
+                "start that node, or remove it with `dolomedes cluster remove`; `job refresh` also writes the current pages and items again"
+            }
+            Self::RecordsDamaged => {
+                "`job copies --verify` checks them again, and `job export --partial` saves the rest"
+            }
+            Self::RecordsLost => "run `job refresh`, which writes the current pages and items again",
+            Self::ItemsLost => {
+                "wait until that page can be read, or if its items are to go, pass --drop-excluded or --accept-gone"
             }
         }
     }

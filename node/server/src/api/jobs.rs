@@ -1,6 +1,7 @@
 //! The gRPC service for crawl jobs. A job's queue and metadata are in the group that its name hashes to. Its
 //! records are on the nodes that fetched them.
 
+mod changes;
 pub(super) mod explain;
 mod lifecycle;
 mod listing;
@@ -36,7 +37,7 @@ use tonic::{Request, Response, Status};
 use super::{Answer, Api, read, submit, there, unexpected};
 use crate::{
     jobs::{
-        Changes, Spec,
+        Spec,
         frontiers::settle,
         spec::{PREFIX, check_name, newest_option},
     },
@@ -219,16 +220,9 @@ impl JobsApi for JobService {
 
     async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Answer<v1::Job> {
         let group = self.group_of(&request.get_ref().name);
-        shards::require_whole(&request.get_ref().name)?;
-        self.0.rpc.require(lifecycle::SINCE, "job update").await?;
-        if let Some((version, name)) = Changes::parse(&request.get_ref().options).map_err(bad)?.since() {
-            self.0.rpc.require(version, &format!("job update --{name}")).await?;
-        }
-        let here = |group, request| async move {
-            let job = lifecycle::update(&self.0.node, &self.0.supervisor.policy, group, request).await?;
-            // The URLs of the caller's next command must get the new options.
-            self.ask_nodes(&job.name, Some(AFTER_UPDATE)).await;
-            Ok(job)
+        let here = |group, v1::UpdateJobRequest { name, options }| async move {
+            let request = dolomedes_rpc::ext::ChangeJobRequest { name, options, ..Default::default() };
+            Ok(self.change(group, request).await?.job.unwrap_or_default())
         };
         self.0.rpc.serve(group, request, here, there!(JobsClient.update_job)).await
     }
@@ -375,8 +369,8 @@ async fn submit_job(
                 return Err(Status::already_exists(cancelled(&name).message()));
             }
             return Err(Status::already_exists(format!(
-                "a different job named `{name}` already exists; choose another --name, or use `job \
-                 add-seeds`, `job update` or `job delete`"
+                "a different job named `{name}` already exists; choose another --name, pass --apply to change it, or \
+                 use `job add-seeds`, `job update` or `job delete`"
             )));
         }
     }

@@ -43,7 +43,10 @@ impl ProblemService {
     pub(super) fn new(api: Api, snapshots: Snapshotter) -> Self {
         let service = Self { api, snapshots, _gauges: None };
         let sampled = service.clone();
-        let sampler = Sampler::start(move |samples| gauges(samples, &sampled.report()));
+        let sampler = Sampler::start(move |samples| {
+            gauges(samples, &sampled.report());
+            round_gauges(samples, &sampled.api.timetable);
+        });
         Self { _gauges: Some(Arc::new(sampler)), ..service }
     }
 
@@ -173,6 +176,33 @@ impl ProblemService {
             .ok()?;
         let letter = reply.into_inner().letters.pop()?;
         Some(format!("{}: {}", redact::url(&Task::decode(&letter.payload).ok()?.url), letter.reason))
+    }
+}
+
+fn round_gauges(samples: &mut Samples, timetable: &crate::timetable::Timetable) {
+    for watch in timetable.watches() {
+        let label = [KeyValue::new("crawl_job", watch.job.clone())];
+        if let Some(is_incomplete) = watch.is_incomplete {
+            samples.gauge(
+                "crawler_round_incomplete",
+                "1 if the last round has a shortfall",
+                &label,
+                is_incomplete.into(),
+            );
+        }
+        samples.gauge(
+            "crawler_round_late",
+            "1 while a scheduled round has not started",
+            &label,
+            watch.is_late.into(),
+        );
+        let stalled = watch.stalled(tokio::time::Instant::now()).as_secs_f64();
+        samples.gauge(
+            "crawler_round_stalled_seconds",
+            "Time since a running round has finished a URL",
+            &label,
+            stalled,
+        );
     }
 }
 

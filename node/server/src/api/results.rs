@@ -92,6 +92,12 @@ impl ResultService {
             if self.0.store.copies().is_some() { Some(self.0.store.locate(&read.name).await?) } else { None };
         if let Some(located) = &mut located {
             located.check_retention(&mut cursor, read.kind(), is_gone).await?;
+            if read.kind() == v1::ResultKind::Items
+                && located.lacks_part()
+                && self.is_repaired(&read.name).await?
+            {
+                located.accept_missing_parts();
+            }
         }
         let ask = async |node| {
             if let Some(located) = &located {
@@ -145,8 +151,16 @@ impl ResultService {
             let round = RoundService(self.0.clone()).show_round(request).await?.into_inner();
             missing = missing.saturating_sub(round.over_host_budget.unwrap_or(info.counters.dead));
         }
+        if reply.is_final && missing > 0 && is_gone && self.is_repaired(&read.name).await? {
+            missing = 0;
+        }
         reply.missing_records = if reply.is_final { missing } else { 0 };
         Ok(Response::new(reply))
+    }
+
+    /// Whether the current items are all there, whatever else is missing.
+    async fn is_repaired(&self, job: &str) -> Result<bool, Status> {
+        Ok(self.0.store.audit(job).await?.is_repaired())
     }
 
     async fn read_here(

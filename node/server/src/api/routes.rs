@@ -94,6 +94,7 @@ impl Api {
             v1::shortfalls_server::ShortfallsServer<_> = jobs::JobService(api()), Read [ListShortfalls];
             v1::snapshots_server::SnapshotsServer<_> = snapshots::SnapshotService { api: api(), taker };
             v1::times_server::TimesServer<_> = jobs::JobService(api()), Read [ListTimes];
+            ext::job_changes_server::JobChangesServer<_> = jobs::JobService(api()), Write [ChangeJob];
             ext::node_views_server::NodeViewsServer<_> = nodes::NodeViewService(api()), Read [DescribeNodes];
             // It calls the services above it.
             ext::job_views_server::JobViewsServer<_> = monitor::JobViewService(list.routes.clone().prepare(), monitor.clone()),

@@ -1,15 +1,25 @@
-//! Applies the changes of `job update` to a job's spec. A core.
+//! Works out what `job update` and `job submit --apply` do to a job's spec. A core.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
-use dolomedes_crawl::middleware::spec::refuse_files;
+use dolomedes_crawl::{
+    config::{
+        difference::{Difference, EXCLUSION_REMOVED, SINK_ADDED, SINK_REMOVED, without},
+        resolve,
+    },
+    crawl::retired::{is_wholly_excluded, retire},
+    middleware::spec::refuse_files,
+};
+use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{JobOptions, declaration::updatable, redact};
-use dolomedes_sink::sink::replace_sinks;
+use dolomedes_rpc::ext::ChangeJobRequest;
+use dolomedes_sink::sink::{merge_sinks, remove_sink};
 use serde_json::{Map, Value};
 
-use super::spec::{Spec, newest_option, set_options};
+use super::spec::{HISTORY_SINCE, Spec, newest_option, set_options};
 
-/// The options without a default to return to: sinks would lose records, excluded links are forgotten, and that of copies
-/// depends on the cluster.
+/// The options that cannot be unset: sinks and exclusions are removed one by one, and the default of copies depends on the cluster.
 pub const NOT_UNSETTABLE: [&str; 3] = ["sink", "exclude", "copies"];
 
 /// Changed options by name. A null restores the default.
@@ -30,7 +40,7 @@ impl Changes {
             );
             ensure!(
                 !(value.is_null() && NOT_UNSETTABLE.contains(&key.as_str())),
-                "`{key}` cannot be unset; submit a new job"
+                "`{key}` cannot be unset; give another value, or use --remove-sink or --remove-exclude"
             );
             ensure!(
                 key == "exclude" || !value.to_string().contains("REDACTED"),
@@ -38,22 +48,6 @@ impl Changes {
             );
         }
         Ok(Self(changes))
-    }
-
-    /// The cluster version that the changes need, and the option that needs it.
-    pub(crate) fn since(&self) -> Option<(u32, String)> {
-        updatable().filter(|(name, _)| self.has(name)).map(|(name, since)| (since, name)).max()
-    }
-
-    pub(crate) fn has(&self, option: &str) -> bool {
-        self.0.contains_key(option)
-    }
-
-    /// Whether only the place and lifetime of the results change.
-    pub(crate) fn only_output(&self) -> bool {
-        self.0.keys().all(|key| {
-            ["sink", "copies", "expire-after", "keep", "notify", "notify-on"].contains(&key.as_str())
-        })
     }
 
     /// The changed options alone.
@@ -65,26 +59,199 @@ impl Changes {
 
     /// Sinks and headers replace their counterparts, because a user cannot read the secrets of the others to repeat them.
     /// Exclusions are added. Any other option is replaced.
-    pub(crate) fn apply(&self, spec: &mut Spec) -> anyhow::Result<()> {
-        let (old, given) = (&spec.options, self.given()?);
+    fn apply(&self, old: &JobOptions) -> anyhow::Result<JobOptions> {
+        let given = self.given()?;
         refuse_files(&given.network.middleware)?;
         let mut merged = set_options(old)?;
         merged.extend(self.0.clone());
         merged.retain(|_, value| !value.is_null());
         let mut new = Spec::options(&serde_json::to_string(&merged)?)?;
 
-        new.sink = if given.sink.is_empty() { old.sink.clone() } else { replace_sinks(old, &given.sink)? };
-        new.exclude.clone_from(&old.exclude);
-        new.exclude.extend(given.exclude.into_iter().filter(|pattern| !old.exclude.contains(pattern)));
+        new.sink = merge_sinks(old, &given.sink, false)?.0;
+        new.exclude = [old.exclude.clone(), without(&given.exclude, &old.exclude)].concat();
         if !given.network.header.is_empty() {
             let name = |line: &str| line.split(':').next().unwrap_or_default().trim().to_ascii_lowercase();
             let is_kept = |line: &&String| given.network.header.iter().all(|given| name(given) != name(line));
             new.network.header =
                 old.network.header.iter().filter(is_kept).chain(&given.network.header).cloned().collect();
         }
-        spec.version = newest_option(&new)?.map_or(1, |(version, _)| version).max(spec.version);
-        spec.options = new;
+        Ok(new)
+    }
+}
+
+/// A job's spec after a request, and what that changes.
+pub(crate) struct Change {
+    pub spec: Spec,
+    pub differences: Vec<Difference>,
+    /// The cluster version that it needs, and what needs it.
+    pub since: Option<(u32, String)>,
+}
+
+impl Change {
+    pub(crate) fn new(old: &Spec, request: &ChangeJobRequest) -> anyhow::Result<Self> {
+        let mut spec = if request.is_whole { replaced(old, request)? } else { edited(old, request)? };
+        let mut removed = without(&old.seeds, &spec.seeds);
+        for seed in &request.remove_seeds {
+            removed.push(resolve::seed(seed)?.into());
+        }
+        let removed = without(&removed, &spec.seeds);
+        removed.iter().for_each(|seed| retire(&mut spec.history.retired, seed));
+        ensure!(
+            !spec.roots().is_empty(),
+            "the job would have no seed left; add another, or pause or delete the job"
+        );
+
+        let mut change = Self { spec, differences: Vec::new(), since: None };
+        let added = without(&change.spec.seeds, &old.seeds);
+        change.add(Difference::of_seeds(&removed, &added, &change.spec.retired()), HISTORY_SINCE);
+        if change.spec.ca != old.ca {
+            let notes = vec!["the certificates change".to_owned()];
+            change
+                .add(Difference { option: "ca-file".to_owned(), notes, ..Default::default() }, HISTORY_SINCE);
+        }
+        change.compare_options(old)?;
+
+        let spec = &mut change.spec;
+        spec.version = newest_option(&spec.options)?.map_or(1, |(version, _)| version).max(spec.version);
+        if !spec.history.is_empty() {
+            spec.version = spec.version.max(HISTORY_SINCE);
+        }
+        Ok(change)
+    }
+
+    fn add(&mut self, difference: Difference, since: u32) {
+        if !difference.is_empty() {
+            self.since = self.since.take().max(Some((since, difference.option.clone())));
+            self.differences.push(difference);
+        }
+    }
+
+    fn compare_options(&mut self, old: &Spec) -> anyhow::Result<()> {
+        let (before, after) = (set_options(&old.options)?, set_options(&self.spec.options)?);
+        let shown = |spec: &Spec| set_options(&spec.clone().redacted().options);
+        let (shown_before, shown_after) = (shown(old)?, shown(&self.spec)?);
+
+        let mut refused = Vec::new();
+        for name in BTreeSet::from_iter(before.keys().chain(after.keys())) {
+            if before.get(name) == after.get(name) {
+                continue;
+            }
+            let Some((_, mut since)) = updatable().find(|(option, _)| option == name) else {
+                refused.push(format!("--{}", name.trim_end_matches("-text")));
+                continue;
+            };
+
+            let mut difference =
+                Difference::between(name, &values(shown_before.get(name)), &values(shown_after.get(name)));
+            if difference.is_empty() {
+                difference.notes.push("a secret in it changes, or the order of its values".to_owned());
+            }
+            let consequences = self.follow_lists(name, &old.options)?;
+            if !consequences.is_empty() {
+                since = HISTORY_SINCE;
+            }
+            difference.notes.extend(consequences.into_iter().map(str::to_owned));
+            difference.notes.extend(self.excluded_seed(name, old));
+            self.add(difference, since);
+        }
+        ensure!(
+            refused.is_empty(),
+            "{} cannot change in a job that exists, so nothing was changed; repeat what `dolomedes job show --json` has, or choose \
+             another --name",
+            refused.join(", ")
+        );
         Ok(())
+    }
+
+    /// Returns what a sink that is added or removed, or an exclusion that is removed, leads to.
+    fn follow_lists(&mut self, option: &str, old: &JobOptions) -> anyhow::Result<Vec<&'static str>> {
+        let new = &self.spec.options;
+        let mut notes = Vec::new();
+        if option == "exclude" && !without(&old.exclude, &new.exclude).is_empty() {
+            notes.push(EXCLUSION_REMOVED);
+            self.spec.history.write_again();
+        } else if option == "sink" {
+            let (all, has_new) = merge_sinks(old, &new.sink, true)?;
+            if all.len() > new.sink.len() {
+                notes.push(SINK_REMOVED);
+            }
+            if has_new {
+                notes.push(SINK_ADDED);
+                self.spec.history.write_again();
+            }
+        }
+        Ok(notes)
+    }
+
+    /// A note on a seed that a new exclusion matches in vain.
+    fn excluded_seed(&self, option: &str, old: &Spec) -> Option<String> {
+        let added = without(&self.spec.options.exclude, &old.options.exclude);
+        let scope = Scope::new(ScopeKind::Any, &[], &[], &added).ok().filter(|_| option == "exclude")?;
+        let seed =
+            self.spec.seeds.iter().find(|seed| seed.parse().is_ok_and(|url| scope.is_excluded(&url)))?;
+        Some(format!("a seed such as {} is still requested; --remove-seed stops that", redact::url(seed)))
+    }
+
+    pub(crate) fn has(&self, option: &str) -> bool {
+        self.differences.iter().any(|difference| difference.option == option)
+    }
+
+    /// Whether only the place and lifetime of the results change.
+    pub(crate) fn only_output(&self) -> bool {
+        const OUTPUT: [&str; 6] = ["sink", "copies", "expire-after", "keep", "notify", "notify-on"];
+        self.differences.iter().all(|difference| OUTPUT.contains(&difference.option.as_str()))
+    }
+}
+
+/// The spec as `job submit --apply` states it.
+fn replaced(old: &Spec, request: &ChangeJobRequest) -> anyhow::Result<Spec> {
+    let Spec { seeds, mut options, ca, .. } =
+        Spec::new(&request.seeds, Spec::options(&request.options)?, request.ca.clone())?;
+    options.copies = options.copies.or(old.options.copies);
+    if options.rules_text.is_some() && old.options.rules_text.is_some() {
+        options.rules_text.clone_from(&old.options.rules_text);
+    }
+    Ok(Spec { seeds, options, ca, ..old.clone() })
+}
+
+/// The spec after the flags of `job update`.
+fn edited(old: &Spec, request: &ChangeJobRequest) -> anyhow::Result<Spec> {
+    let mut spec = old.clone();
+    for sink in &request.remove_sinks {
+        remove_sink(&mut spec.options, sink)?;
+    }
+    for pattern in &request.remove_excludes {
+        let known = &mut spec.options.exclude;
+        ensure!(
+            known.contains(pattern),
+            "--remove-exclude `{pattern}` is none of the job's patterns: {known:?}"
+        );
+        known.retain(|other| other != pattern);
+    }
+    spec.options = Changes::parse(&request.options)?.apply(&spec.options)?;
+
+    for seed in &request.remove_seeds {
+        let seed = String::from(resolve::seed(seed)?);
+        spec.seeds.retain(|known| *known != seed && redact::url(known) != seed);
+    }
+    // Released exclusions spare the seeds, but then there would be no items to drop.
+    let added = without(&spec.options.exclude, &old.options.exclude);
+    if spec.options.drop_excluded && !added.is_empty() {
+        spec.seeds.retain(|seed| !is_wholly_excluded(seed, &added));
+    }
+    if !request.seeds.is_empty() {
+        spec.seeds.extend(without(&resolve::seeds(&request.seeds)?, &spec.seeds));
+    }
+    Ok(spec)
+}
+
+/// An option's value, or each of a list.
+fn values(value: Option<&Value>) -> Vec<String> {
+    match value {
+        None => Vec::new(),
+        Some(Value::Array(list)) => list.iter().flat_map(|value| values(Some(value))).collect(),
+        Some(Value::String(text)) => vec![text.clone()],
+        Some(other) => vec![other.to_string()],
     }
 }
 
@@ -95,9 +262,60 @@ mod tests {
     use super::*;
 
     fn changed(stored: &Value, changes: &Value) -> anyhow::Result<Value> {
-        let mut spec = Spec::new(&["http://a/".into()], Spec::options(&stored.to_string())?, String::new())?;
-        Changes::parse(&changes.to_string())?.apply(&mut spec)?;
-        Ok(serde_json::from_str(&spec.options_json()?)?)
+        let request = ChangeJobRequest { options: changes.to_string(), ..Default::default() };
+        Ok(serde_json::from_str(&Change::new(&spec(stored)?, &request)?.spec.options_json()?)?)
+    }
+
+    fn spec(options: &Value) -> anyhow::Result<Spec> {
+        let seeds = ["http://a/".into(), "http://u:secret@b/x".into()];
+        Spec::new(&seeds, Spec::options(&options.to_string())?, String::new())
+    }
+
+    #[test]
+    fn a_whole_job_replaces_the_stored_one() {
+        let stored =
+            spec(&json!({"exclude": ["x"], "sink": ["csv"], "header": ["Cookie: a=secret"], "copies": 2}))
+                .unwrap();
+        let apply = |options: Value| {
+            let seeds = vec!["http://a/".into(), "http://c/".into()];
+            Change::new(
+                &stored,
+                &ChangeJobRequest {
+                    options: options.to_string(),
+                    seeds,
+                    is_whole: true,
+                    ..Default::default()
+                },
+            )
+        };
+
+        let change = apply(json!({"sink": ["parquet"], "header": ["Cookie: a=secret2"]})).unwrap();
+        let options = Vec::from_iter(change.differences.iter().map(|it| it.option.as_str()));
+        assert_eq!(options, ["seeds", "exclude", "header", "sink"]);
+        assert_eq!(change.spec.history.retired, ["http://b/"]);
+        assert!(change.spec.history.generation > 0 && change.spec.options.copies == Some(2));
+        assert!(
+            change
+                .differences
+                .iter()
+                .all(|it| !it.to_string().contains("secret@") && !it.to_string().contains("=secret"))
+        );
+
+        let error = apply(json!({"max-depth": 1, "warc": true})).err().unwrap().to_string();
+        assert!(error.starts_with("--max-depth, --warc cannot change"), "{error}");
+    }
+
+    #[test]
+    fn an_exclusion_removes_a_seed_only_with_its_host_and_its_items() {
+        for (changes, seeds) in [
+            (json!({"exclude": ["//a/"], "drop-excluded": true}), 1),
+            (json!({"exclude": ["//a/"]}), 2),
+            (json!({"exclude": ["/x"], "drop-excluded": true}), 2),
+        ] {
+            let request = ChangeJobRequest { options: changes.to_string(), ..Default::default() };
+            let change = Change::new(&spec(&json!({})).unwrap(), &request).unwrap();
+            assert_eq!(change.spec.seeds.len(), seeds, "{changes}");
+        }
     }
 
     #[test]

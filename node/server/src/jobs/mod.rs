@@ -19,16 +19,17 @@ use dolomedes_raft::{cluster::ClusterNode, command::QueueId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::{
+    change::Change,
+    frontiers::{FrontierName, Frontiers},
+    listing::{Listed, Listing},
+    settings::Settings,
+};
 pub use self::{
     change::{Changes, NOT_UNSETTABLE},
     frontiers::job_of,
     policy::{Forbidden, Policy, PolicyFlags},
     spec::{PREFIX, Spec},
-};
-pub(crate) use self::{
-    frontiers::{FrontierName, Frontiers},
-    listing::{Listed, Listing},
-    settings::Settings,
 };
 
 /// A job's group and queue id. The pair is never reused.

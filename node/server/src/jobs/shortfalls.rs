@@ -1,5 +1,7 @@
 //! Reads whether a job's result is complete, from the leaders of its queue and its shards.
 
+use std::sync::Arc;
+
 use dolomedes_crawl::status::completeness::{self, Omissions, Progress};
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
@@ -13,21 +15,38 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
 };
 use futures_util::future::try_join_all;
+use tonic::Status;
+
+use super::FrontierName;
+use crate::{results::Store, rpc::failed};
 
 /// `info` was read first, so the account of a job that has ended there is final.
-pub async fn of_job(node: &ClusterNode, info: &QueueInfo) -> Result<v1::ShortfallList, SubmitError> {
+pub async fn of_job(store: &Arc<Store>, info: &QueueInfo) -> Result<v1::ShortfallList, Status> {
+    let node = &*store.jobs.node;
     if node.cluster_version() < SINCE {
         return Ok(v1::ShortfallList::default());
     }
-    let account = account(node, &info.name).await?;
+    let mut account = account(node, &info.name).await.map_err(failed)?;
     let progress = match info.state {
         QueueState::Running | QueueState::Paused => Progress::Going,
-        QueueState::Finished if node.outlook(&info.name).await?.is_some_and(|it| it.reached_nothing) => {
+        QueueState::Finished
+            if node.outlook(&info.name).await.map_err(failed)?.is_some_and(|it| it.reached_nothing) =>
+        {
             Progress::ReachedNothing
         }
         QueueState::Finished | QueueState::BudgetReached => Progress::Ended,
         QueueState::Cancelled => Progress::Stopped,
     };
+
+    // A round that goes on has no verdict yet, but one under `--every` never gets any.
+    let name = FrontierName::of_queue(info);
+    let settings = store.jobs.settings(&name, (node.group_of(&info.name), info.id));
+    if !name.is_shard()
+        && (progress != Progress::Going
+            || settings.await.map_err(failed)?.is_some_and(|it| it.every_ms.is_some()))
+    {
+        store.audit(&name).await?.report(&mut account);
+    }
     Ok(completeness::of(account, progress))
 }
 

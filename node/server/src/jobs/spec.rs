@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use dolomedes_crawl::{
-    config::{CrawlConfig, RenderConfig, resolve},
-    crawl::random_seed,
+    config::{CrawlConfig, History, RenderConfig, resolve},
+    crawl::{Retired, random_seed, start_directories},
 };
 use dolomedes_document::url::canonical::CanonicalRules;
 use dolomedes_items::RuleVersion;
@@ -14,12 +14,17 @@ use dolomedes_options::{JobOptions, document::Document, file, redact, versions};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::results::audit::Losses;
+
 /// The name prefix of job queues.
 pub const PREFIX: &str = "job/";
 /// The name prefix of the checkpoints of pending webhooks. They are not under their jobs' names, so that all can be listed.
 pub const WEBHOOK_PREFIX: &str = "job-webhook/";
 /// Maximum size of a job's CA certificates.
 pub const MAX_CA_BYTES: usize = 256 << 10;
+/// The cluster version from which a job can change its seeds, exclusions and sinks, and make up for lost records.
+pub(crate) const HISTORY_SINCE: u32 = 6;
+
 /// The replicated definition of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,6 +42,11 @@ pub struct Spec {
     /// In Unix milliseconds. Only from cluster version 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) created_ms: Option<u64>,
+    /// This and the next field are only from cluster version [`HISTORY_SINCE`].
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub(crate) history: History,
+    #[serde(default, skip_serializing_if = "Losses::is_empty")]
+    pub(crate) losses: Losses,
 }
 
 impl Spec {
@@ -75,7 +85,8 @@ impl Spec {
         );
         let version = newest_option(&options)?.map_or(1, |(version, _)| version);
         let ca = without_private_keys(&ca);
-        Ok(Self { version, seeds, options, ca, hash_seed: random_seed()?, created_ms: None })
+        let (history, losses) = Default::default();
+        Ok(Self { version, seeds, options, ca, hash_seed: random_seed()?, created_ms: None, history, losses })
     }
 
     /// The options in a JSON object; unknown keys are refused.
@@ -151,7 +162,28 @@ impl Spec {
 
     /// Whether the specs are equal, ignoring the fields that no request sets.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        Self { hash_seed: other.hash_seed, created_ms: other.created_ms, ..self.clone() } == *other
+        (&self.seeds, &self.options, &self.ca) == (&other.seeds, &other.options, &other.ca)
+    }
+
+    /// The seeds, and the directories of the submitted rules' `start`.
+    pub(crate) fn roots(&self) -> Vec<String> {
+        self.seeds.iter().cloned().chain(start_directories(self.options.rules_text.as_deref())).collect()
+    }
+
+    /// The sites that get no request any more.
+    pub(crate) fn retired(&self) -> Retired {
+        if self.history.retired.is_empty() {
+            return Retired::default();
+        }
+        Retired::new(self.options.scope.unwrap_or_default(), &self.history.retired, &self.roots())
+    }
+
+    /// Has `round` write every page and item again, which makes up for `losses`.
+    pub(crate) fn repair_in(&mut self, round: u64, losses: Losses) {
+        self.version = self.version.max(HISTORY_SINCE);
+        self.history.write_again();
+        self.history.loss_round = round;
+        self.losses = losses;
     }
 
     /// The crawl config for a node that keeps the job's files in `dir`. Writes the certificates there.
@@ -169,6 +201,8 @@ impl Spec {
         }
         let mut config = resolve::job(self.seeds.clone(), &options, dir.to_owned(), dir.join("out"))?;
         config.job.hash_seed = self.hash_seed;
+        config.job.history = self.history.clone();
+        config.sinks.allow_removal();
         Ok(config)
     }
 }

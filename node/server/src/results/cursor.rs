@@ -10,7 +10,7 @@ pub(crate) struct Cursor {
     pub queue: Option<u64>,
     /// By [`part_key`].
     pub offsets: BTreeMap<u64, u64>,
-    /// The retention floors at the first read. The reader has not seen what the `gone` lines below them delete.
+    /// The reader has not seen what the `gone` lines up to these offsets delete.
     floors: BTreeMap<u64, u64>,
 }
 
@@ -21,15 +21,18 @@ impl Cursor {
         part: u64,
         name: &str,
         base: &Base,
+        is_only_part: bool,
     ) -> Result<(), ExpiredCursor> {
         let file = format!("{OUT}{name}");
         if self.queue.is_none() && base.floor(&file) > 0 {
             self.offsets.insert(part, 0);
-            self.floors.insert(part, base.floor(&file));
+            // A `gone` line below the floor may be kept for a line that another part still has.
+            self.floors
+                .insert(part, if is_only_part { base.floor(&file) } else { base.removed_gone_upto(&file) });
         }
 
         let passed = self.offsets.get(&part).max(self.floors.get(&part));
-        if base.lacks_gone_after(&file, passed.copied().unwrap_or(0)) {
+        if base.removed_gone_upto(&file) > passed.copied().unwrap_or(0) {
             return Err(ExpiredCursor);
         }
         Ok(())

@@ -3,6 +3,7 @@
 //! A node's own spool and records are in `jobs/NAME.GROUP.QUEUE` of its data directory. Those received from another node are beside
 //! it, in `NAME.GROUP.QUEUE@ORIGIN`.
 
+pub(crate) mod audit;
 pub mod copies;
 pub(crate) mod cursor;
 pub(crate) mod directories;

@@ -2,19 +2,24 @@
 
 use std::sync::Arc;
 
-use dolomedes_netproto::wire::v1;
-use dolomedes_raft::command::QueueState;
+use dolomedes_netproto::wire::v1::{self, copies_server::Copies as _};
+use dolomedes_raft::command::{QueueState, shards::Query};
 use futures_util::future::join_all;
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::{
     Store,
-    copies::{plan::holder, reader},
+    audit::{Audit, Hole},
+    copies::{
+        Copies,
+        plan::{View, holder},
+        reader,
+    },
     cursor::{Cursor, ForeignCursor, part_key, read_lines},
     export::{self, Chunks, Input},
 };
 use crate::{
-    jobs::{FrontierName, Frontiers},
+    jobs::{FrontierName, Frontiers, PREFIX, Part, Spec, worker},
     rpc::{failed, no_job},
 };
 
@@ -44,6 +49,38 @@ impl Store {
     /// The node that answers for the parts of `node`. With copies, any member can.
     pub(crate) fn server_for(self: &Arc<Self>, node: u64) -> u64 {
         if self.copies().is_some() { self.node.number() } else { node }
+    }
+
+    /// Compares what the job's frontier has accepted with what can be read.
+    pub(crate) async fn audit(self: &Arc<Self>, job: &str) -> Result<Audit, Status> {
+        let Some(copies) = self.copies() else { return Ok(Audit::default()) };
+        let name = format!("{PREFIX}{job}");
+        let group = self.node.group_of(&name);
+        let (info, spec) = self.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
+        let (loss_round, losses) =
+            Spec::read(&spec).map(|it| (it.history.loss_round, it.losses)).unwrap_or_default();
+
+        let holes = self.holes(&copies, job).await?;
+        if holes.is_empty() && loss_round == 0 {
+            return Ok(Audit::default());
+        }
+        let query = Query { survey: Some(Default::default()), ..Query::of(&name) };
+        let surveyed = self.node.shard_report(group, query).await.map_err(failed)?.surveyed;
+        let round = surveyed.map_or(0, |it| it.status.round);
+        Ok(Audit { holes, losses, loss_round, round, is_finished: info.state == QueueState::Finished })
+    }
+
+    async fn holes(&self, copies: &Copies, job: &str) -> Result<Vec<Hole>, Status> {
+        let request = Request::new(v1::ListCopiesRequest { job: job.to_owned(), ..Default::default() });
+        let mut holes = Vec::new();
+        for view in copies.list_copies(request).await?.into_inner().parts.into_iter().map(View::from) {
+            let Some(hole) = Hole::of(&view) else { continue };
+            let part = Part::of(&view.id());
+            let delivered =
+                self.node.delivered_upto(part.job.0, worker(part.origin, part.job)).await.map_err(failed)?;
+            holes.extend((!hole.is_delivered(delivered)).then_some(hole));
+        }
+        Ok(holes)
     }
 
     /// Prepares to read the lines of a job.
@@ -104,6 +141,16 @@ fn file_name(kind: v1::ResultKind, is_gone: bool) -> &'static str {
 }
 
 impl Located {
+    /// Whether some part cannot be read whole, because its writer does not answer.
+    pub(crate) fn lacks_part(&self) -> bool {
+        self.parts.iter().any(|part| part.gap.is_some() && part.may_be_short)
+    }
+
+    /// Does without such parts, for a reader that needs only what a later round has written again.
+    pub(crate) fn accept_missing_parts(&mut self) {
+        self.parts.iter_mut().filter(|part| part.may_be_short).for_each(|part| part.gap = None);
+    }
+
     /// See [`Cursor::check_retention`].
     pub(crate) async fn check_retention(
         &mut self,
@@ -120,8 +167,9 @@ impl Located {
             }
         }
         let bases = join_all(bases).await;
+        let is_only_part = keys.len() == 1;
         for (key, base) in keys.into_iter().zip(bases) {
-            if let Err(expired) = cursor.check_retention(key, file_name(kind, is_gone), &base) {
+            if let Err(expired) = cursor.check_retention(key, file_name(kind, is_gone), &base, is_only_part) {
                 return Err(Status::invalid_argument(expired.to_string()));
             }
         }

@@ -1,6 +1,6 @@
 //! Requeues pages whose records are lost with a removed node.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
 use dolomedes_netproto::wire::v1;
@@ -10,7 +10,7 @@ use dolomedes_raft::{
     group::Group,
 };
 
-use super::{Store, holders};
+use super::{Store, copies::records, holders};
 use crate::jobs::{
     FrontierName, PREFIX, Part,
     election::despite_election,
@@ -76,7 +76,7 @@ pub(super) async fn tail(
 }
 
 /// The commands that do so.
-struct Tail {
+pub(crate) struct Tail {
     part: Part,
     kept: u64,
     missing: u64,
@@ -120,31 +120,45 @@ impl Tail {
 
 /// Requeues the pages of all nodes in a snapshot being restored, except those of the parts that it has `saved`.
 pub(crate) fn restored(restored: &mut Restore, saved: &[v1::PartRecord]) -> anyhow::Result<u64> {
+    let mut requeued = 0;
+    for (_, mut tail) in missing_in(restored, saved)? {
+        while let Some(command) = tail.command() {
+            tail.advance(restored.apply(tail.part.job.0, command)?)?;
+        }
+        requeued += tail.requeued;
+    }
+    Ok(requeued)
+}
+
+/// The records that such a snapshot lacks, each with the name of their job or shard.
+pub(crate) fn missing_in(
+    restored: &mut Restore,
+    saved: &[v1::PartRecord],
+) -> anyhow::Result<Vec<(String, Tail)>> {
     let nodes = restored.old_nodes()?;
     let saved: std::collections::BTreeMap<Part, &v1::PartRecord> =
         saved.iter().filter_map(|record| Some((Part::of(record.id.as_ref()?), record))).collect();
-    let mut requeued = 0;
+    let mut tails = Vec::new();
     for group in restored.queue_groups() {
         for info in restored.read(group, |state| state.queues_named(PREFIX, usize::MAX))? {
             let name = info.name.trim_start_matches(PREFIX);
             let recorded = restored.read(META, |state| holders::recorded(state, name, info.id))?;
-            let origins = nodes.iter().flat_map(|node| holders::held_by(&recorded, *node));
-            for origin in origins.filter(|_| info.state != QueueState::Cancelled) {
+            let mut origins =
+                BTreeSet::from_iter(nodes.iter().flat_map(|node| holders::held_by(&recorded, *node)));
+            // The copies of a removed node's part were in the old cluster too.
+            let ended = restored.read(META, |state| records::of_job(state, name, info.id))?;
+            origins.extend(ended.into_keys());
+            for origin in origins.into_iter().filter(|_| info.state != QueueState::Cancelled) {
                 let part = Part { job: (group, info.id), origin };
                 let record = saved.get(&part);
                 let kept = record.and_then(|record| record.end).unwrap_or_default().sequence;
                 let known = restored.read(group, |state| state.consumer(worker(origin, part.job)))?;
                 let missing = known.map_or(0, |known| known.judged_upto.saturating_sub(kept));
-                if missing == 0 || record.is_some_and(|record| !record.needs_requeue) {
-                    continue;
+                if missing > 0 && record.is_none_or(|record| record.needs_requeue) {
+                    tails.push((name.to_owned(), Tail::new(part, kept, missing)));
                 }
-                let mut tail = Tail::new(part, kept, missing);
-                while let Some(command) = tail.command() {
-                    tail.advance(restored.apply(group, command)?)?;
-                }
-                requeued += tail.requeued;
             }
         }
     }
-    Ok(requeued)
+    Ok(tails)
 }

@@ -1,10 +1,14 @@
 //! Restores a snapshot, or a part of it, as a node of a new cluster. Files are prefetched, and their checksums are
 //! verified before use.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
+use dolomedes_netproto::wire::v1;
 use dolomedes_options::{Usage, clock::Clock};
 use dolomedes_raft::{
     cluster::{GroupCut, META, NewCluster, Restore},
@@ -25,9 +29,9 @@ use super::{
     store::SnapshotStore,
 };
 use crate::{
-    jobs::PREFIX,
+    jobs::{PREFIX, Spec, job_of},
     keys::{Keys, random},
-    results::{keep_leftovers, requeue},
+    results::{audit::Losses, keep_leftovers, requeue},
 };
 
 /// Number of files to prefetch.
@@ -152,6 +156,7 @@ fn build(
     }
     restore.end_claims()?;
     renumber_shards(&mut restore)?;
+    plan_repairs(&mut restore, &results.records(), exported, part.count > 1)?;
     let recalled = if exported { 0 } else { requeue::restored(&mut restore, &results.records())? };
     let paused = if paused { pause_jobs(&mut restore)? } else { 0 };
     let groups = restore.queue_groups();
@@ -182,6 +187,54 @@ fn renumber_shards(restore: &mut Restore) -> anyhow::Result<()> {
             let report = restore.read(group, |state| state.shard_report(&Query::of(&job.name), 0))?;
             if let Some(head) = report.head.map(|head| head.id).or(report.shard.map(|shard| shard.head)) {
                 let reply = restore.apply(group, Action::Restored(()).to_command(&job.name, head))?;
+                ensure!(reply == Reply::Done, "cannot restore `{}`: {reply:?}", job.name);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Has each job whose records the snapshot lacks write them again. `is_partial`: other directories may have shards of these jobs.
+fn plan_repairs(
+    restore: &mut Restore,
+    saved: &[v1::PartRecord],
+    exported: bool,
+    is_partial: bool,
+) -> anyhow::Result<()> {
+    let mut lacking = BTreeSet::new();
+    for (name, _) in requeue::missing_in(restore, saved)? {
+        lacking.insert(job_of(&name).to_owned());
+    }
+
+    for group in restore.queue_groups() {
+        for job in restore.read(group, |state| state.queues_named(PREFIX, usize::MAX))? {
+            let name = job.name.trim_start_matches(PREFIX);
+            let stored = restore.read(group, |state| state.spec(job.id))?.unwrap_or_default();
+            // The job reports a spec that this release cannot read. A shard gets the spec of its job.
+            let Some(mut spec) = Spec::read(&stored).ok().filter(|_| split_name(&job.name).is_none()) else {
+                continue;
+            };
+            let has_results = saved.iter().flat_map(|record| &record.id).any(|id| job_of(&id.job) == name);
+            if !lacking.contains(name)
+                && (has_results || (spec.losses.is_empty() && !(is_partial && job.is_head())))
+            {
+                continue;
+            }
+
+            // The last visits are repeated at once. That is all that a job needs in its first round, or if it has kept nothing.
+            let round = restore.read(group, |state| state.rounds(job.id))?.map_or(0, |rounds| rounds.round);
+            let lacks_history = !exported && has_results && round > 0;
+            if exported || round > 0 {
+                spec.repair_in(
+                    round + u64::from(exported || lacks_history),
+                    Losses::of_restore(lacks_history),
+                );
+                let configure = Command::ConfigureQueue {
+                    queue: job.id,
+                    config: job.config,
+                    spec: Some(spec.bytes()?.into()),
+                };
+                let reply = restore.apply(group, configure)?;
                 ensure!(reply == Reply::Done, "cannot restore `{}`: {reply:?}", job.name);
             }
         }

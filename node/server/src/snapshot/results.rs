@@ -91,6 +91,21 @@ impl Results {
         }
     }
 
+    /// As [`Self::list`] without a quorum: all that these `nodes` have.
+    pub async fn on_survivors(
+        client: &Client,
+        nodes: &[u64],
+        progress: impl FnMut(u64) + Send + Sync + 'static,
+    ) -> anyhow::Result<Self> {
+        let mut parts = copies::surviving_parts(client, nodes).await?;
+        for part in &mut parts {
+            // A copy that has not reached the end of its part ends where it is.
+            let best = part.best();
+            part.record.end.take_if(|end| end.hash != best.hash && end.sequence > best.cut);
+        }
+        Ok(Self { client: client.clone(), parts, progress: Box::new(progress), uploaded: 0 })
+    }
+
     /// Uploads the new packs. Returns the encoded index and their size.
     pub(super) async fn save(
         mut self,

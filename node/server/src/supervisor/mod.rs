@@ -55,7 +55,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(8);
 pub struct Supervisor {
     node: Arc<ClusterNode>,
     jobs: Arc<Catalog>,
-    store: Arc<Store>,
+    pub(crate) store: Arc<Store>,
     clock: Clock,
     pub(crate) policy: Arc<Policy>,
     table: Arc<Table>,
@@ -344,8 +344,8 @@ impl Supervisor {
             Ok(end) => end,
             Err(error) => return Err(self.store.diagnose(name, part, error).await),
         };
-        if let Some(options) = used.get() {
-            self.seal(name, part, options, end, watch.sinks()).await;
+        if let Some(spec) = used.get() {
+            self.seal(name, part, &spec.options, end, watch.sinks()).await;
         }
         Ok(true)
     }

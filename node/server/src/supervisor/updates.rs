@@ -7,7 +7,6 @@ use std::{
 };
 
 use dolomedes_crawl::crawl::{End, Frontier};
-use dolomedes_options::JobOptions;
 use dolomedes_raft::command::QueueId;
 use tokio_util::sync::CancellationToken;
 
@@ -17,8 +16,8 @@ use crate::jobs::{PREFIX, Spec};
 /// For a node that the update did not reach.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The options of a run, once it has read them.
-pub(super) type RunOptions = Arc<OnceLock<JobOptions>>;
+/// The spec of a run, once it has read it.
+pub(super) type RunOptions = Arc<OnceLock<Spec>>;
 
 impl Supervisor {
     /// Stops the runs of a job that may have outdated options, so that they take no more URLs.
@@ -29,7 +28,7 @@ impl Supervisor {
         let Ok(spec) = Spec::read(&spec) else { return };
         for entry in self.table().values().filter(|entry| entry.name.job() == job) {
             if let Some(run) = &entry.working
-                && run.options.get() != Some(&spec.options)
+                && run.options.get() != Some(&spec)
             {
                 run.stop.cancel();
             }
@@ -41,7 +40,7 @@ impl Supervisor {
 pub(super) async fn work_until_updated(run: Run, queue: QueueId, used: RunOptions) -> anyhow::Result<End> {
     let (frontier, stop) = (run.frontier.clone(), run.stop.clone());
     // Read before the crawl does, so that no update falls in between.
-    let initial = options(&frontier, queue).await?;
+    let initial = current(&frontier, queue).await?;
     let initial = used.get_or_init(|| initial);
     tokio::select! {
         ended = Box::pin(run.work(queue)) => ended,
@@ -52,7 +51,7 @@ pub(super) async fn work_until_updated(run: Run, queue: QueueId, used: RunOption
 async fn stop_on_change(
     frontier: &Frontier,
     queue: QueueId,
-    initial: &JobOptions,
+    initial: &Spec,
     stop: &CancellationToken,
 ) -> Infallible {
     let mut checked = None;
@@ -62,15 +61,15 @@ async fn stop_on_change(
         if checked.as_ref() == Some(&spec) {
             continue;
         }
-        if Spec::read(&spec).is_ok_and(|spec| spec.options == *initial) {
+        if Spec::read(&spec).is_ok_and(|spec| spec == *initial) {
             checked = Some(spec);
-        } else if options(frontier, queue).await.is_ok_and(|current| current != *initial) {
+        } else if current(frontier, queue).await.is_ok_and(|current| current != *initial) {
             // Only the leader's word counts, because the local replica may be older than the first read.
             stop.cancel();
         }
     }
 }
 
-async fn options(frontier: &Frontier, queue: QueueId) -> anyhow::Result<JobOptions> {
-    Ok(Spec::read(&frontier.described(queue).await?.1)?.options)
+async fn current(frontier: &Frontier, queue: QueueId) -> anyhow::Result<Spec> {
+    Spec::read(&frontier.described(queue).await?.1)
 }

@@ -2,6 +2,7 @@
 //! `--expire-after` is over. Each job has a [`Record`] in the checkpoint `job/NAME/times`.
 
 mod record;
+mod watch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +25,10 @@ use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
-use self::record::{Action, Now, Observed, Record};
+use self::{
+    record::{Action, Now, Observed, Record},
+    watch::RoundWatch,
+};
 use crate::{
     health::problems::{SCHEDULE, found_by},
     jobs::{
@@ -49,6 +53,9 @@ const JOB_TIMEOUT: Duration = Duration::from_secs(20);
 #[tonic::async_trait]
 pub(crate) trait Actions: Send + Sync {
     async fn refresh(&self, job: &str) -> Result<(), Status>;
+
+    /// Has a job with `--every` make up for lost records.
+    async fn repair(&self, job: &str) -> Result<(), Status>;
 
     /// Starts what is due for `--notify`, without waiting for it.
     async fn notify(&self, job: &str) -> Result<Notices, Status>;
@@ -87,6 +94,7 @@ pub(crate) struct Timetable {
 struct Memory {
     records: BTreeMap<JobId, Record>,
     problems: BTreeMap<JobId, v1::Problem>,
+    watches: BTreeMap<JobId, RoundWatch>,
     passes: BTreeMap<u32, Pass>,
 }
 
@@ -116,6 +124,11 @@ impl Timetable {
     /// Empty unless this node leads group 0.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
         self.memory().problems.values().cloned().collect()
+    }
+
+    /// Empty unless this node leads group 0.
+    pub(crate) fn watches(&self) -> Vec<RoundWatch> {
+        self.memory().watches.values().cloned().collect()
     }
 
     /// Runs until the node stops.
@@ -179,6 +192,7 @@ impl Timetable {
         let mut memory = self.memory();
         memory.records.retain(|(of, queue), _| *of != group || listed.contains(queue));
         memory.problems.retain(|(of, queue), _| *of != group || listed.contains(queue));
+        memory.watches.retain(|(of, queue), _| *of != group || listed.contains(queue));
         memory.passes.insert(group, Pass { listing, settings_updates, until: started + quiet });
     }
 
@@ -193,6 +207,7 @@ impl Timetable {
             current = self.update(name).await?;
         }
         let Some(Current { job, settings, record }) = current else { return Ok(Duration::MAX) };
+        self.watch(listed, job, &settings, record.is_late(&job), actions).await;
         let notices = if settings.notifies { actions.notify(name).await? } else { Notices::default() };
         let now = self.now()?;
         match record.action(&job, now) {
@@ -213,6 +228,41 @@ impl Timetable {
         Ok(if notices.are_pending { RETRY_DELAY } else { Duration::from_millis(record.quiet_ms(now)) })
     }
 
+    /// Keeps the job's gauges up to date. A check that fails is repeated later, and holds up no round.
+    async fn watch(
+        &self,
+        listed: &Listed,
+        job: Observed,
+        settings: &Settings,
+        is_late: bool,
+        actions: &dyn Actions,
+    ) {
+        let (now, is_continuous) = (Instant::now(), settings.every_ms.is_some());
+        let is_due = {
+            let mut memory = self.memory();
+            let watch =
+                memory.watches.entry(listed.id).or_insert_with(|| RoundWatch::new(&listed.name, job, now));
+            watch.is_late = is_late;
+            watch.observe(job, settings.cron.is_some(), is_continuous, now)
+        };
+        if !is_due {
+            return;
+        }
+
+        let check = async {
+            let store = &self.supervisor.store;
+            if is_continuous && store.audit(&listed.name).await?.to_repair(true).is_some() {
+                actions.repair(&listed.name).await?;
+            }
+            shortfalls::of_job(store, &listed.info).await
+        };
+        if let Ok(Ok(verdict)) = timeout(self.jobs.node.extend(JOB_TIMEOUT / 2), check).await
+            && let Some(watch) = self.memory().watches.get_mut(&listed.id)
+        {
+            watch.is_incomplete = Some(!verdict.shortfalls.is_empty());
+        }
+    }
+
     /// Deletes a job unless it has the only copy of a record for a sink or its webhook. Returns when to look again.
     async fn expire(
         &self,
@@ -223,7 +273,7 @@ impl Timetable {
         let (name, id) = (&*listed.name, listed.id);
         if actions.has_delivered(name, settings.has_sinks).await? {
             // After the delivery, so that it has the last rejection.
-            let account = shortfalls::of_job(&self.jobs.node, &listed.info).await.map_err(failed)?;
+            let account = shortfalls::of_job(&self.supervisor.store, &listed.info).await?;
             if account.shortfalls.iter().any(|shortfall| shortfall.kind == SINK_REJECTED) {
                 let cause = "it has expired, but is kept because a sink has rejected records; save them with `job export`, then \
                              run `job delete`";

@@ -33,7 +33,7 @@ impl Observed {
         }
     }
 
-    fn has_ended(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         !matches!(self.state, QueueState::Running | QueueState::Paused)
     }
 }
@@ -215,6 +215,12 @@ impl Record {
             self.plan.as_ref().and_then(|plan| plan.next_ms).map(|at| at.saturating_sub(now.wall_ms));
         let to_expiry = self.countdown.map(|it| it.left_ms(now));
         to_round.into_iter().chain(to_expiry).min().unwrap_or(u64::MAX)
+    }
+
+    /// Whether a round of the schedule has not started at its time.
+    pub(super) fn is_late(&self, job: &Observed) -> bool {
+        let is_overrun = job.state == QueueState::Running && self.skipped_rounds() > 0;
+        is_overrun || (job.state != QueueState::Paused && self.plan.as_ref().is_some_and(|plan| plan.is_due))
     }
 
     pub(super) fn skipped_rounds(&self) -> u64 {

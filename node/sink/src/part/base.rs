@@ -65,9 +65,9 @@ impl Base {
         index_of(file).map_or(0, |index| self.floors[index])
     }
 
-    /// Whether a `gone` line after `offset` has been removed.
-    pub fn lacks_gone_after(&self, file: &str, offset: u64) -> bool {
-        index_of(file).is_some_and(|index| self.gone_ends[index] > offset)
+    /// The end of the last `gone` line that has been removed, or 0.
+    pub fn removed_gone_upto(&self, file: &str) -> u64 {
+        index_of(file).map_or(0, |index| self.gone_ends[index])
     }
 
     /// Whether a block no longer counts.

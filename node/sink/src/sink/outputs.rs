@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Catalog, Checksums, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink,
-    SinkSettings,
+    SinkConfig, SinkSettings,
     files::append,
     heal::Healer,
     ownership::owner,
@@ -22,7 +22,7 @@ use super::{
         offset::{Offset, State},
         progress::{Boundary, SinkProgress},
     },
-    settings::{check, spec::Spec},
+    settings::check,
 };
 use crate::totals::Totals;
 
@@ -79,7 +79,7 @@ impl Outputs {
             DeliveryOptions::default(),
         )?)?;
         let specs = &settings.sinks.specs;
-        let mut offsets = load_offsets(specs, file_offsets, files.released())?;
+        let mut offsets = load_offsets(settings.sinks, file_offsets, files.released())?;
         let (mut late, mut sinks) = (Vec::new(), Vec::new());
         let mut has_new_table = false;
         for (spec, Offset { state, .. }) in specs.iter().zip(&mut offsets) {
@@ -235,33 +235,37 @@ impl Drop for Outputs {
 }
 
 /// The offset of each spec. A new sink starts after record `start` and has no name yet.
-fn load_offsets(specs: &[Spec], file_offsets: &CommittedOffsets, start: u64) -> anyhow::Result<Vec<Offset>> {
+fn load_offsets(
+    sinks: &SinkConfig,
+    file_offsets: &CommittedOffsets,
+    start: u64,
+) -> anyhow::Result<Vec<Offset>> {
     let mut stored = Offset::load_all(file_offsets.dir())?;
     let mut offsets = Vec::new();
-    for spec in specs {
+    for spec in &sinks.specs {
         let path = Offset::path(file_offsets.dir(), spec);
         // The path changes when a second server with the same database is added.
         let by_name = stored.iter().position(|offset| offset.state.name == spec.name);
         offsets.push(match by_name.or_else(|| stored.iter().position(|offset| offset.path == path)) {
             Some(at) => stored.swap_remove(at),
-            None => Offset {
-                path,
-                state: State {
-                    stream: owner::stream_id(file_offsets)?,
-                    committed: start,
-                    ..State::default()
-                },
-            },
+            None => {
+                let stream = owner::stream_id(file_offsets)?;
+                let earlier = Offset::earlier_state(&path)?.unwrap_or(State { stream, ..State::default() });
+                Offset { path, state: State { name: String::new(), committed: start, begun: 0, ..earlier } }
+            }
         });
     }
-    for Offset { path, state } in stored {
+    for offset in stored {
+        if offset.state.name == "stdout" {
+            append::remove(&offset.path)?;
+            continue;
+        }
         ensure!(
-            state.name == "stdout",
-            "this crawl delivers to {}; resume it with that --sink, or delete `{}` to drop the sink",
-            state.name,
-            path.display()
+            sinks.allows_removal,
+            "this crawl delivers to {}; resume it with that --sink, or pass --apply to drop the sink",
+            offset.state.name
         );
-        append::remove(&path)?;
+        offset.set_aside()?;
     }
     Ok(offsets)
 }

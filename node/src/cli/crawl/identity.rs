@@ -40,6 +40,7 @@ impl Name {
 /// On a terminal, asks before seeds join a crawl that has none of them.
 pub(super) fn confirm_joining(config: &CrawlConfig) -> anyhow::Result<()> {
     if config.fresh
+        || config.applies
         || config.job.seeds.is_empty()
         || config.seed_file.is_some()
         || !io::stdin().is_terminal()
@@ -48,7 +49,7 @@ pub(super) fn confirm_joining(config: &CrawlConfig) -> anyhow::Result<()> {
         return Ok(());
     }
     // The crawl itself reports a directory that cannot be read.
-    let stored = explain::seeds_in(&config.data_dir).unwrap_or_default();
+    let stored = explain::spec_in(&config.data_dir).ok().flatten().map(|spec| spec.seeds).unwrap_or_default();
     let Some(first) = stored.first() else { return Ok(()) };
     if config.job.seeds.iter().any(|seed| stored.contains(seed)) {
         return Ok(());

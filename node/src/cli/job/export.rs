@@ -4,6 +4,7 @@ mod files;
 mod superseded;
 
 use std::{
+    cell::Cell,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -31,6 +32,28 @@ const PAGES: &str = "pages.jsonl";
 const COMBINED: [&str; 4] = [PAGES, ITEMS, dolomedes_items::GONE_FILE, dolomedes_sink::record::SKIPPED_FILE];
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.
 const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
+
+/// The nodes whose files are received at once.
+const CONCURRENT_NODES: usize = 8;
+
+/// The bytes that all sources have sent, and when that was last shown.
+struct Progress(Cell<(u64, Instant)>);
+
+impl Progress {
+    fn new() -> Self {
+        Self(Cell::new((0, Instant::now())))
+    }
+
+    fn add(&self, bytes: usize) {
+        let (mut total, mut shown_at) = self.0.get();
+        total += bytes as u64;
+        if shown_at.elapsed() >= PROGRESS_INTERVAL {
+            shown_at = Instant::now();
+            eprintln!("exporting: {} so far", HumanBytes(total));
+        }
+        self.0.set((total, shown_at));
+    }
+}
 
 /// The totals of an export.
 pub(super) struct ExportCounts {
@@ -155,12 +178,20 @@ pub(super) async fn download(
     locked.claim_for_export(name)?;
     let (mut files, mut missing) = (Files::new(out.clone())?, Vec::new());
     let up: Vec<u64> = nodes.iter().filter(|(_, down)| down.is_none()).map(|(id, _)| *id).collect();
-    for (id, down) in nodes {
-        let received = match down.filter(|_| partial && parts.is_none()) {
-            Some(why) => Err(why),
-            None => receive(client, name, id, job.is_some(), &mut files).await?,
+    let (progress, has_quorum, has_copies) = (&Progress::new(), job.is_some(), parts.is_some());
+    let sources =
+        Vec::from_iter(nodes.into_iter().enumerate().map(|(number, node)| (node, files.for_source(number))));
+    let downloads = futures_util::stream::iter(sources).map(|((id, down), mut own)| async move {
+        let received = match down.filter(|_| partial && !has_copies) {
+            Some(why) => Ok(Err(why)),
+            None => receive(client, name, id, has_quorum, &mut own, progress).await,
         };
-        if let Err(why) = received {
+        (id, own, received)
+    });
+    let mut downloads = downloads.buffered(CONCURRENT_NODES);
+    while let Some((id, own, received)) = downloads.next().await {
+        files.absorb(&own)?;
+        if let Err(why) = received? {
             ensure!(
                 partial,
                 "the records of node {id} are unavailable: {why}. If the node is down, start it and export again. \
@@ -269,7 +300,7 @@ async fn add_copies(
     files: &mut Files,
 ) -> anyhow::Result<()> {
     let (origins, stored) = match copies::export_survivors(client, name, up).await {
-        Ok((origins, chunks)) => (origins, store(chunks, files).await?),
+        Ok((origins, chunks)) => (origins, add(chunks, files).await?),
         Err(error) => (Vec::new(), Err(error.to_string())),
     };
     for (node, why) in missing {
@@ -291,6 +322,7 @@ async fn receive(
     node: u64,
     has_quorum: bool,
     files: &mut Files,
+    progress: &Progress,
 ) -> anyhow::Result<Result<(), String>> {
     let stored = |connection| async move {
         let request = v1::ExportRequest { name: name.to_owned(), node };
@@ -299,7 +331,7 @@ async fn receive(
     let stream =
         if has_quorum { client.export_job(name, node).await } else { client.with_members(stored).await };
     match stream {
-        Ok(stream) => store(stream, files).await,
+        Ok(stream) => store(stream, files, progress).await,
         Err(error) => Ok(Err(error.to_string())),
     }
 }
@@ -322,7 +354,7 @@ pub(super) async fn salvage(
     );
     locked.claim_for_export(name)?;
     let mut files = Files::new(out.clone())?;
-    let damage = store(chunks, &mut files).await?.err();
+    let damage = add(chunks, &mut files).await?.err();
     if let Some(damage) = &damage {
         ensure!(
             partial,
@@ -343,40 +375,37 @@ pub(super) async fn salvage(
     ))
 }
 
-/// Writes chunks to the files. The errors are those of [`receive`].
+/// Adds the chunks of one more source to the files. The errors are those of [`receive`].
+async fn add(stream: export::Chunks, files: &mut Files) -> anyhow::Result<Result<(), String>> {
+    let mut own = files.for_source(0);
+    let stored = store(stream, &mut own, &Progress::new()).await?;
+    files.absorb(&own)?;
+    Ok(stored)
+}
+
+/// Writes the chunks of one source to its own files. They are empty again if it breaks off.
 async fn store(
     mut stream: impl Stream<Item = Result<v1::ExportChunk, tonic::Status>> + Unpin,
     files: &mut Files,
+    progress: &Progress,
 ) -> anyhow::Result<Result<(), String>> {
-    let before = files.lengths.clone();
-    let mut reported_at = Instant::now();
-    let (mut last, mut is_copy) = (String::new(), false);
+    let mut last = String::new();
     loop {
         let v1::ExportChunk { file, data } = match stream.next().await.transpose() {
             Ok(Some(chunk)) => chunk,
             Ok(None) => return Ok(Ok(())),
             Err(status) => {
                 if status.code() != INCOMPLETE {
-                    files.roll_back(before)?;
+                    files.clear();
                 }
                 return Ok(Err(status.message().to_owned()));
             }
         };
-        if reported_at.elapsed() >= PROGRESS_INTERVAL {
-            reported_at = Instant::now();
-            eprintln!("exporting: {} so far", HumanBytes(files.lengths.values().sum()));
-        }
+        progress.add(data.len());
         if file != last {
-            // A download is named after its content.
-            is_copy = Path::new(&file).starts_with(dolomedes_sink::record::FILES_DIR)
-                && files.lengths.contains_key(&file);
-            if !is_copy {
-                files.begin(&file)?;
-            }
+            files.begin(&file)?;
             last = file;
         }
-        if !is_copy {
-            files.append(&last, &data)?;
-        }
+        files.append(&last, &data)?;
     }
 }

@@ -5,16 +5,20 @@ use std::{io::IsTerminal as _, path::PathBuf};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
-use dolomedes_netproto::wire::v1::{self, JobState};
+use dolomedes_netproto::wire::{
+    ClientError,
+    v1::{self, JobState},
+};
 use dolomedes_options::{
     Usage,
     declaration::{UpdateFlags, updatable},
 };
+use dolomedes_rpc::{describe::is_unknown_call, ext::ChangeJobRequest};
 use dolomedes_server::jobs::{NOT_UNSETTABLE, spec::set_options};
 use serde_json::{Value, json};
 
-use super::{say, seeds, show, times};
-use crate::cli::{Exit, outdated, to::To};
+use super::{apply, say, seeds, show, times};
+use crate::cli::{Exit, differences, outdated, to::To};
 
 #[derive(Args)]
 pub(super) struct UpdateArgs {
@@ -27,6 +31,21 @@ pub(super) struct UpdateArgs {
     /// Restore an option's default, which removes a budget, the schedule, the proxy, all headers or all middleware (repeatable)
     #[arg(long, value_name = "OPTION", value_parser = unsettable())]
     unset: Vec<String>,
+    /// Add start URLs, which the next round visits (repeatable)
+    #[arg(long = "seed", value_name = "URL")]
+    seeds: Vec<String>,
+    /// Remove a start URL; its site gets no further request, unless another seed has it (repeatable)
+    #[arg(long, value_name = "URL")]
+    remove_seed: Vec<String>,
+    /// Remove a pattern of --exclude (repeatable)
+    #[arg(long, value_name = "RE")]
+    remove_exclude: Vec<String>,
+    /// Stop delivering to a sink, which needs no credentials here (repeatable)
+    #[arg(long, value_name = "SPEC")]
+    remove_sink: Vec<String>,
+    /// Only show the difference
+    #[arg(long)]
+    dry_run: bool,
     /// Print the updated job as one JSON object
     #[arg(long)]
     json: bool,
@@ -79,13 +98,41 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
         ensure!(!set, Usage(anyhow!("--{option} conflicts with --unset {option}; pass only one")));
     }
     let names = Vec::from_iter(updatable().map(|(name, _)| name)).join(", --");
-    ensure!(!changes.is_empty(), Usage(anyhow!("nothing to update; pass one of --{names}")));
+    let plain =
+        ChangeJobRequest { name: args.name, options: json!(changes).to_string(), ..Default::default() };
+    let request = ChangeJobRequest {
+        seeds: args.seeds,
+        remove_seeds: args.remove_seed,
+        remove_excludes: args.remove_exclude,
+        remove_sinks: args.remove_sink,
+        dry_run: args.dry_run,
+        ..plain.clone()
+    };
+    ensure!(
+        !changes.is_empty() || request != plain,
+        Usage(anyhow!("nothing to update; pass one of --seed, --remove-seed, --{names}"))
+    );
+
     let client = args.to.client()?;
-    let job = client.update_job(&args.name, json!(changes).to_string()).await;
-    let job = job.map_err(outdated::explain("job update"))?;
+    let (job, differences) = match apply::change(&client, &request).await {
+        Err(ClientError::Refused(status)) if is_unknown_call(&status) && request == plain => (
+            client.update_job(&plain.name, plain.options).await.map_err(outdated::explain("job update"))?,
+            None,
+        ),
+        reply => reply.map(|(job, list)| (job, Some(list))).map_err(outdated::explain("this change"))?,
+    };
+    if args.dry_run {
+        return differences::print(&differences.unwrap_or_default(), args.json);
+    }
+
     let times = times::fetch(&client, &job.name).await.remove(&job.name);
     if args.json {
-        return say(&show::json(&show::brief(&client, job, &[], times).await).to_string());
+        let mut object = show::json(&show::brief(&client, job, &[], times).await);
+        object["differences"] = json!(differences);
+        return say(&object.to_string());
+    }
+    if let Some(differences) = differences {
+        eprintln!("{}", differences::text(&differences));
     }
     let mut text = format!("job {} is updated; {}", job.name, condition(&job));
     text.extend(times.as_ref().map(times::future));

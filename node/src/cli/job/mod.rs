@@ -1,5 +1,6 @@
 //! `dolomedes job …`: manages cluster crawl jobs.
 
+mod apply;
 mod copies;
 mod export;
 mod file;
@@ -14,6 +15,7 @@ use std::{io::Write as _, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
+use dolomedes_crawl::config::difference::Difference;
 use dolomedes_document::url::ScopeKind;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_options::{JobOptions, options::MergeDefaults as _};
@@ -22,7 +24,7 @@ use dolomedes_rpc::{
     ext::{DescribeJobRequest, JobView},
 };
 
-use super::{Exit, Usage, to::To};
+use super::{Exit, Usage, differences, to::To};
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -87,7 +89,7 @@ enum JobCommand {
         /// Job name
         name: String,
     },
-    /// Change a job's limits, schedule, sinks, headers, proxy, allowed networks or exclusions
+    /// Change a job's seeds, exclusions, limits, schedule, sinks or headers, and show the difference
     Update(Box<lifecycle::UpdateArgs>),
     /// Visit every URL of a job again, and mark each record new, changed, unchanged or gone
     Refresh(refresh::RefreshArgs),
@@ -178,6 +180,12 @@ struct SubmitArgs {
     /// Read the job from a YAML file whose keys are `name`, `seeds` and the flag names; flags take precedence
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// If the job exists, make it equal to this one, and show the difference; what this one lacks is removed
+    #[arg(long)]
+    apply: bool,
+    /// With --apply, only show the difference
+    #[arg(long, requires = "apply", conflicts_with = "wait")]
+    dry_run: bool,
     /// Wait until the job ends
     #[arg(long)]
     wait: bool,
@@ -242,7 +250,8 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
 }
 
 async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
-    let SubmitArgs { to, name, seeds, seed_file, file, wait: waits, strict, json, options } = args;
+    let SubmitArgs { to, name, seeds, seed_file, file, apply, dry_run, wait: waits, strict, json, options } =
+        args;
     let from_file = match &file {
         Some(path) => file::read(path).map_err(Usage)?,
         None => file::JobFile::default(),
@@ -284,6 +293,34 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
         ca: spec.ca.clone(),
     };
     let client = to.client()?;
+    if apply {
+        ensure!(
+            seed_file.as_ref().is_none_or(|file| file.streaming_notice().is_none()),
+            Usage(anyhow::anyhow!(
+                "--apply cannot compare over 5,000 seeds or 256 KiB of them; use `job add-seeds` and `job update`"
+            ))
+        );
+        match apply::run(&client, &name, &spec, dry_run).await? {
+            Some(differences) if dry_run => return differences::print(&differences, json),
+            Some(differences) => {
+                eprintln!("{}", differences::text(&differences));
+                if waits {
+                    return wait(&client, &name, json, strict, None).await;
+                }
+                let object = serde_json::json!({"name": name, "created": false, "differences": differences});
+                let text = format!(
+                    "job {name} is up to date; {}",
+                    lifecycle::condition(&client.show_job(&name).await?)
+                );
+                return say(&if json { object.to_string() } else { text });
+            }
+            None if dry_run => {
+                return differences::print(&[Difference::between("job", &[], &[name])], json);
+            }
+            None => {}
+        }
+    }
+
     let follows_links = spec.options.max_depth != Some(0) && spec.options.scope != Some(ScopeKind::Any);
     if let Some(notice) =
         seed_file.as_ref().filter(|_| follows_links).and_then(seeds::SeedFile::streaming_notice)

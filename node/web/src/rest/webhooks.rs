@@ -231,7 +231,7 @@ impl Sender {
         }
         let mut last = None;
         if is_at_end {
-            let list = dolomedes_server::jobs::shortfalls::of_job(&self.server.node, &info).await?;
+            let list = dolomedes_server::jobs::shortfalls::of_job(&self.server.store, &info).await?;
             let event = match info.state {
                 QueueState::Cancelled => "cancelled",
                 _ if has_no_page(info.counters.units, &list) => "failed",

@@ -43,6 +43,7 @@ impl Run {
             has_record: visited.record.is_some(),
             has_links: !visited.outlinks.is_empty(),
             is_unreachable: result == FetchResult::Failed && matches!(visited.outcome, Outcome::Dead { .. }),
+            gateway: crate::schedule::doubts::referral::Gateway::of(result),
         };
         if self.driver.scheduler.handle_evidence(host, url, &evidence, &ending, now) {
             *visited = Visited { host: Some(result), ..Visited::given_back() };

@@ -47,14 +47,14 @@ pub fn in_data_dir(data_dir: &Path, out: Option<&Path>, url: &Url) -> anyhow::Re
     Ok(answer::compose(facts, evidence, runner))
 }
 
-/// The stored seeds of the embedded crawl in `data_dir`; none if it holds no crawl.
-pub fn seeds_in(data_dir: &Path) -> anyhow::Result<Vec<String>> {
+/// The stored spec of the embedded crawl in `data_dir`, if it holds one.
+pub fn spec_in(data_dir: &Path) -> anyhow::Result<Option<JobSpec>> {
     if DataDir::look(data_dir)?.is_none() {
-        return Ok(Vec::new());
+        return Ok(None);
     }
     Embedded::inspect(data_dir, |state| {
-        let Some(queue) = state.queue_by_name(crate::model::job::JOB)? else { return Ok(Vec::new()) };
-        Ok(serde_json::from_slice::<JobSpec>(&state.spec(queue)?.unwrap_or_default())?.seeds)
+        let Some(queue) = state.queue_by_name(crate::model::job::JOB)? else { return Ok(None) };
+        Ok(Some(serde_json::from_slice(&state.spec(queue)?.unwrap_or_default())?))
     })?
 }
 

@@ -3,13 +3,32 @@
 
 use dolomedes_raft::command::rounds::Fingerprint;
 
-use crate::model::evidence::Symptom;
+use crate::{model::evidence::Symptom, politeness::FetchResult};
 
 /// A node that is offered a host for so long takes it, because no other node may or can.
 const MAX_DECLINE_MS: u64 = 8_000;
 
 /// Sites in a row with one answer, which is then more likely the network's than theirs.
 const FILTERED_SITES: usize = 3;
+
+/// What a status says about the network between the node and the site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gateway {
+    /// It asks for a login to the network, which is never meant to come from a site.
+    Refuses,
+    /// It cannot reach the site. The site's own front end says the same, and often only for a moment.
+    MayFail,
+}
+
+impl Gateway {
+    pub(crate) fn of(result: FetchResult) -> Option<Self> {
+        match result {
+            FetchResult::Response { status: 407 | 511, .. } => Some(Self::Refuses),
+            FetchResult::Response { status: 502 | 504, .. } => Some(Self::MayFail),
+            _ => None,
+        }
+    }
+}
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Referral {
@@ -66,6 +85,10 @@ impl Referrals {
     /// Returns whether the host is left to another node.
     pub(crate) fn refer(&mut self, referral: Referral) -> bool {
         if self.shared.contains(&referral.symptom) {
+            return false;
+        }
+        // One broken page among working ones would otherwise pass back and forth.
+        if referral.symptom() == Symptom::Gateway && self.loser.is_some() {
             return false;
         }
         if self.open.take_if(|open| open.node != referral.node && open.symptom == referral.symptom).is_some()

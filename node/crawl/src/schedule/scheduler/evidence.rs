@@ -15,6 +15,7 @@ use crate::{
     schedule::{
         doubts::{
             Conclusion, MAX_URL_BYTES,
+            referral::Gateway,
             trials::{self, Standing},
         },
         host::Host,
@@ -27,6 +28,7 @@ pub(crate) struct Ending {
     pub has_links: bool,
     /// It has got no response, and has no attempt left.
     pub is_unreachable: bool,
+    pub gateway: Option<Gateway>,
 }
 
 /// The pattern of a request that may be an action. `allowed` are those that the user has vouched for.

@@ -16,7 +16,7 @@ use crate::{
     schedule::{
         doubts::{
             Conclusion,
-            referral::{Offer, Referral},
+            referral::{Gateway, Offer, Referral},
         },
         host::{Host, Robots},
         share::Share,
@@ -104,6 +104,31 @@ impl HostScheduler {
         true
     }
 
+    /// Returns whether the host is referred. `is_final`: the request has no attempt left.
+    fn review_gateway(&mut self, id: HostId, gateway: Option<Gateway>, is_final: bool, now: u64) -> bool {
+        let is_due = gateway == Some(Gateway::Refuses) || (gateway.is_some() && is_final);
+        if !is_due || !self.refer(id, Symptom::Gateway, 0, now) {
+            return false;
+        }
+        if let Some(host) = self.hosts.get_mut(&id)
+            && let Some(referral) = &mut host.session.doubts.referrals.open
+        {
+            referral.is_excused |= gateway == Some(Gateway::MayFail);
+        }
+        true
+    }
+
+    /// Call it once the host has the verdict of this result.
+    pub(super) fn review_robots_gateway(&mut self, id: HostId, result: FetchResult, now: u64) {
+        let is_final = self.hosts.get(&id).is_some_and(|host| host.failures() >= self.max_failures());
+        if self.review_gateway(id, Gateway::of(result), is_final, now)
+            && let Some(host) = self.hosts.get_mut(&id)
+        {
+            // The next node needs an answer of its own.
+            host.robots = Robots::Unknown;
+        }
+    }
+
     /// The subject of another node's referral for this symptom.
     fn referred(&self, id: HostId, symptom: Symptom) -> Option<u64> {
         Some(self.hosts.get(&id)?.session.doubts.referrals.to(self.node?, symptom)?.subject)
@@ -133,7 +158,8 @@ impl HostScheduler {
             host.session.doubts.referrals.on_response();
             self.silence = 0;
             self.has_response = true;
-            if self.referred(id, Symptom::Unreachable).is_some() {
+            let has_passed = Gateway::of(result).is_none() && self.referred(id, Symptom::Gateway).is_some();
+            if has_passed || self.referred(id, Symptom::Unreachable).is_some() {
                 self.refute(id);
             }
             return;
@@ -219,6 +245,9 @@ impl HostScheduler {
         }
         if ending.is_unreachable && failures + 1 >= self.max_failures() {
             return self.refer(id, Symptom::Unreachable, 0, now);
+        }
+        if self.review_gateway(id, ending.gateway, ending.has_record, now) {
+            return true;
         }
         let Some(answer) = evidence.answer.filter(|_| ending.has_record) else { return false };
         if self.referred(id, Symptom::Handler) == Some(page) {

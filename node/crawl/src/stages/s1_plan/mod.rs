@@ -43,6 +43,8 @@ pub(crate) struct Plan<'a> {
     pub doubt: Option<Doubt>,
     /// A spelling of the URL that is not used, because it has failed.
     pub failed_spelling: Option<String>,
+    /// See [`History::generation`](crate::config::History::generation).
+    pub generation: u32,
     /// The hash of all but the rules that decides what a body yields.
     options: u64,
 }
@@ -101,6 +103,11 @@ impl Plan<'_> {
         self.revisit.granted.is_repeat
     }
 
+    /// Whether the output may lack what the last visit found, so that unchanged items are written too.
+    pub(crate) fn writes_all(&self) -> bool {
+        self.memory.body.as_ref().map_or(0, |body| body.generation) < self.generation
+    }
+
     /// Whether the frontier is about to forget the URL.
     pub(crate) fn is_last(&self) -> bool {
         self.revisit.granted.last
@@ -136,6 +143,7 @@ impl Plan<'_> {
 pub(crate) struct Planner {
     links: Arc<LinkRules>,
     options_hash: u64,
+    generation: u32,
     max_validator_age_ms: Option<u64>,
     repeats: Repeats,
     replays: bool,
@@ -143,12 +151,18 @@ pub(crate) struct Planner {
 
 impl Planner {
     /// `seeds` are those that define the scope.
-    pub(crate) fn new(config: &CrawlConfig, seeds: &[String], links: Arc<LinkRules>) -> Self {
+    pub(crate) fn new(
+        config: &CrawlConfig,
+        seeds: &[String],
+        generation: u32,
+        links: Arc<LinkRules>,
+    ) -> Self {
         // A 304 cannot confirm a visit that had no inventory.
         let options_hash = options_hash(config, seeds) ^ u64::from(links.is_reconciled) << 62;
         Self {
             links,
-            options_hash,
+            options_hash: options_hash ^ u64::from(generation) << 24,
+            generation,
             max_validator_age_ms: config.run.max_validator_age_ms,
             repeats: Repeats::default(),
             replays: config.run.replays,
@@ -191,6 +205,7 @@ impl Planner {
             conditional: None,
             doubt: None,
             failed_spelling,
+            generation: self.generation,
             options,
         };
         if !plan.request().depends_on_page()

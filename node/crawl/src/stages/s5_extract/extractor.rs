@@ -13,6 +13,7 @@ use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::{ChangeBy, clock::Clock};
 use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem};
 use dolomedes_sink::sink::{Catalog, ColumnTypes};
+use tokio_util::sync::CancellationToken;
 
 use super::days::Days;
 use crate::{
@@ -37,6 +38,8 @@ pub(crate) struct Extractor {
     current: Mutex<Option<Arc<RuleVersion>>>,
     content: Option<Content>,
     pub metadata: bool,
+    /// Cancelled once published rules have another `start`, which only a new run can queue.
+    pub new_start: CancellationToken,
     /// Whether the text is extracted only to compare it.
     compares_text: bool,
     /// Whether the run was started with a browser.
@@ -67,12 +70,13 @@ impl Extractor {
             (_, Some(path)) if path.is_file() => Origin::File(path.clone()),
             _ => Origin::None,
         };
-        let this = Self {
+        let mut this = Self {
             current: Mutex::default(),
             content: config
                 .content
                 .or(compares_text.then_some(Content { format: ContentFormat::Text, main: false })),
             metadata: config.metadata,
+            new_start: CancellationToken::new(),
             compares_text,
             renders,
             origin,
@@ -87,6 +91,7 @@ impl Extractor {
         }
         if matches!(this.origin, Origin::Published(_)) {
             this.update(Ok(this.read().await?));
+            this.new_start = CancellationToken::new();
         }
         Ok(this)
     }
@@ -286,15 +291,12 @@ impl Extractor {
                 );
                 items::handlers::check_names(&new.rules)?;
                 if !new.rules.start().eq(old.rules.start()) {
-                    let text = match self.watch.shard {
-                        None => {
-                            "a changed `start` takes effect when the crawl or node starts again".to_owned()
-                        }
-                        Some(_) => {
-                            "a changed `start` takes effect after `job pause` and `job resume`".to_owned()
-                        }
-                    };
-                    self.watch.warn("rules", &self.job, self.clock.now_ms(), text);
+                    if matches!(self.origin, Origin::Published(_)) {
+                        self.new_start.cancel();
+                    } else {
+                        let text = "a changed `start` takes effect when the crawl starts again";
+                        self.watch.warn("rules", &self.job, self.clock.now_ms(), text.to_owned());
+                    }
                 }
                 self.install(new)
             }),

@@ -144,7 +144,7 @@ impl Keys {
         // An attempt of an earlier round may have claimed the key without leaving a record.
         let is_unsure =
             !self.is_reconciled && self.is_scheduled && (plan.work.lost > 0 || plan.revisit.granted.lost);
-        let wants_unchanged = !self.only_changes && !plan.is_repeat() || is_unsure;
+        let wants_unchanged = !self.only_changes && !plan.is_repeat() || is_unsure || plan.writes_all();
         let mut kept = Vec::with_capacity(items.len());
         for mut item in items {
             if let Some(verdict) = item.key.and_then(|_| verdicts.next()) {

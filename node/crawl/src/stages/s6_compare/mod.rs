@@ -111,7 +111,7 @@ impl Comparer {
         Comparison {
             last: plan.memory.body.as_ref().and_then(|body| body.items.clone()).unwrap_or_default(),
             marks: self.marks_changes(plan),
-            only_changes: self.only_changes || plan.is_repeat(),
+            only_changes: (self.only_changes || plan.is_repeat()) && !plan.writes_all(),
             version: (self.links.is_reconciled && self.marks_changes(plan))
                 .then_some(plan.revisit.granted.now),
             id_url,

@@ -47,7 +47,12 @@ pub(crate) fn body(
     listing: Listing,
 ) -> Option<Box<Body>> {
     let digest = Body::parse_digest(record.digest.as_deref()?).filter(|_| !output.failed)?;
-    let mut body = Box::new(Body { digest, headers: headers_hash(response), ..Body::default() });
+    let mut body = Box::new(Body {
+        digest,
+        headers: headers_hash(response),
+        generation: plan.generation,
+        ..Body::default()
+    });
     body.content = output.found.extraction.content.as_ref().map(|content| xxh3_64(content.as_bytes()));
     if record.truncated || output.may_lack_content() {
         return Some(body);

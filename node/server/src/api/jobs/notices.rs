@@ -101,7 +101,7 @@ impl Api {
 
         let queue = format!("{PREFIX}{job}");
         let outlook = self.node.outlook(&queue).await?.context("the job no longer exists")?;
-        let verdict = shortfalls::of_job(&self.node, &outlook.info).await?;
+        let verdict = shortfalls::of_job(&self.store, &outlook.info).await?;
         let lines = self.all_lines(job, spec.options.rules_text.is_some()).await;
         failing_since.retain(|_, since| since.elapsed() < 2 * PATIENCE);
         if let Err(error) = &lines {

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 use tonic::{Request, Status};
 
-use super::{cancelled, config_of, find, queue_name};
+use super::{JobService, cancelled, changes, config_of, find, queue_name};
 use crate::{
     api::{Answer, Api, read, submit, there},
     jobs::{Spec, frontiers::settle},
@@ -75,6 +75,7 @@ impl Rounds for RoundService {
                     "--notify has yet to report the last round: {error:#}"
                 )));
             }
+            JobService(self.0.clone()).repair_losses(&group, &request.name).await?;
             refresh(&self.0.node, group, request).await
         };
         self.0.rpc.serve(group, request, here, there).await
@@ -98,10 +99,8 @@ async fn refresh(
     group: Group,
     request: v1::RefreshJobRequest,
 ) -> Result<v1::RefreshJobReply, Status> {
-    let turn = super::lifecycle::UPDATING.lock().await;
-    let (info, spec) = find(&group, &request.name).await?;
-    let spec = Spec::read(&spec.unwrap_or_default())
-        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+    let turn = changes::UPDATING.lock().await;
+    let (info, spec) = changes::stored(&group, &request.name).await?;
     let (queue, schedule, counters) = (info.id, config_of(&spec)?.run.schedule(), info.counters);
     let started = match info.state {
         QueueState::Cancelled => return Err(cancelled(&request.name)),

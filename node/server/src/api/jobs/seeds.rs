@@ -29,7 +29,7 @@ use dolomedes_raft::{
 use futures_util::future::join_all;
 use tonic::Status;
 
-use super::{JobService, cancelled, create, find, shards};
+use super::{JobService, cancelled, changes, create, shards};
 use crate::{
     api::{failed, judge, unexpected},
     jobs::{
@@ -61,9 +61,7 @@ pub(super) async fn add(
         let (spec, is_new) = create(service, &group, request).await?;
         (created, wanted) = (is_new, Some(spec));
     }
-    let (info, stored) = find(&group, &name).await?;
-    let spec = Spec::read(&stored.unwrap_or_default())
-        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+    let (info, spec) = changes::stored(&group, &name).await?;
     if wanted.is_some_and(|wanted| wanted.options != spec.options || wanted.ca != spec.ca) {
         return Err(Status::already_exists(format!(
             "job `{name}` exists with other options; repeat its options to add seeds to it, or choose another name"
@@ -160,8 +158,14 @@ async fn put(
 fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
     let (rules, renders) = (spec.canonical_rules(), Spec::renders_with(&spec.options));
     let stored: HashSet<&str> = spec.seeds.iter().map(String::as_str).collect();
+    let retired = spec.retired();
     let build = |text: &str| {
         let url = resolve::seed(text)?;
+        ensure!(
+            !retired.covers_text(url.as_str()),
+            "`{}`: its site was removed from the job; bring it back with `job update --seed`",
+            redact::excerpt(text)
+        );
         ensure!(
             !dolomedes_options::redact::has_credentials(&url) || stored.contains(url.as_str()),
             "`{}`: credentials cannot be added to an existing job; submit this seed as a new job",

@@ -21,8 +21,10 @@ impl Shortfalls for JobService {
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
         let here = |group: Group, request: v1::ListShortfallsRequest| async move {
             let (info, _) = find(&group, &request.name).await?;
-            let list = shortfalls::of_job(&self.0.node, &info).await;
-            list.map_err(|error| Status::unavailable(format!("cannot read the job's shortfalls: {error}")))
+            let list = shortfalls::of_job(&self.0.store, &info).await;
+            list.map_err(|error| {
+                Status::unavailable(format!("cannot read the job's shortfalls: {}", error.message()))
+            })
         };
         self.0.rpc.serve(group, request, here, there!(ShortfallsClient.list_shortfalls)).await
     }

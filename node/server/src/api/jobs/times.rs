@@ -38,6 +38,12 @@ impl Actions for JobService {
         RoundService(self.0.clone()).refresh_job(request).await.map(drop)
     }
 
+    async fn repair(&self, name: &str) -> Result<(), Status> {
+        // Every update of such a job looks for losses.
+        let request = v1::UpdateJobRequest { name: name.to_owned(), options: "{}".to_owned() };
+        self.update_job(Request::new(request)).await.map(drop)
+    }
+
     async fn notify(&self, name: &str) -> Result<Notices, Status> {
         let unavailable = |error| Status::unavailable(format!("{error:#}"));
         let outbox = self.0.outbox(name).await.map_err(unavailable)?.outbox;

@@ -33,7 +33,7 @@ pub(crate) use self::{
 };
 pub use self::{
     read::{MAX_REPLY_BYTES, list, removed},
-    survivors::export_survivors,
+    survivors::{export_survivors, surviving_parts},
 };
 use super::Store;
 use crate::jobs::{Catalog, JobId, Part};

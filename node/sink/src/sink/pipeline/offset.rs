@@ -21,6 +21,8 @@ use crate::sink::{
 };
 
 const EXTENSION: &str = "offset";
+/// The offset of a removed sink still says which files are ours.
+const REMOVED: &str = "removed";
 
 #[derive(prost::Message)]
 pub(crate) struct State {
@@ -95,10 +97,28 @@ impl Offset {
         dir.join(spec.file_stem()).with_extension(EXTENSION)
     }
 
+    /// Those of the sinks in use.
     pub(crate) fn load_all(dir: &Path) -> Result<Vec<Self>> {
+        Self::load_with(dir, EXTENSION)
+    }
+
+    /// Takes a sink out of use.
+    pub(crate) fn set_aside(self) -> Result<()> {
+        offset_file::store(&self.path.with_extension(REMOVED), &self.state.encode_to_vec())?;
+        remove(&self.path)
+    }
+
+    /// The state that the sink at `path` had when it was taken out of use.
+    pub(crate) fn earlier_state(path: &Path) -> Result<Option<State>> {
+        let mut removed = Self::load_with(path.parent().unwrap_or(path), REMOVED)?;
+        removed.retain(|offset| offset.path == path.with_extension(REMOVED));
+        Ok(removed.pop().map(|offset| offset.state))
+    }
+
+    fn load_with(dir: &Path, extension: &str) -> Result<Vec<Self>> {
         let mut offsets = Vec::new();
         for path in files_below(dir)? {
-            if path.extension().is_some_and(|found| found == EXTENSION)
+            if path.extension().is_some_and(|found| found == extension)
                 && let Some(body) = offset_file::load(&path)?
             {
                 let state = State::decode(&body[..])
@@ -152,7 +172,7 @@ fn batch_files(out: &Path) -> Result<Vec<PathBuf>> {
 
 /// Removes the files below `out` that the sinks with offsets in `dir` wrote. For a fresh start.
 pub(crate) fn discard(dir: &Path, out: &Path) -> Result<()> {
-    for Offset { state, .. } in Offset::load_all(dir)? {
+    for Offset { state, .. } in Offset::load_all(dir)?.into_iter().chain(Offset::load_with(dir, REMOVED)?) {
         let tag = stream_tag(state.stream);
         let ledger = Ledger::load(out)?;
         for name in ledger.names().filter(|name| name.contains(&tag)) {
@@ -163,6 +183,15 @@ pub(crate) fn discard(dir: &Path, out: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The names of the sinks with offsets in `dir`, without standard output.
+pub fn used_sinks(dir: &Path) -> Result<Vec<String>> {
+    Ok(Offset::load_all(dir)?
+        .into_iter()
+        .map(|offset| offset.state.name)
+        .filter(|name| name != "stdout")
+        .collect())
 }
 
 /// The finished files of the sinks with offsets in `dir`, by path below `out`, with their committed lengths.

@@ -1,4 +1,4 @@
-//! Gives the sinks of a job new addresses, credentials or batch settings. A core.
+//! Changes the sinks of a job. A core.
 
 use anyhow::{Context as _, ensure};
 use dolomedes_options::JobOptions;
@@ -6,33 +6,72 @@ use dolomedes_options::JobOptions;
 use super::spec::Spec;
 use crate::sink::SinkConfig;
 
-/// The job's `--sink` values, with each of `changed` in place of the one that has the same data. The set of sinks cannot
-/// change, because a new one would lack the earlier records and a removed one the later ones.
-pub fn replace_sinks(options: &JobOptions, changed: &[String]) -> anyhow::Result<Vec<String>> {
-    let parse = |sink: &[String]| SinkConfig::parse(&JobOptions { sink: sink.to_vec(), ..options.clone() });
-    let (old, mut sinks) = (parse(&options.sink)?.specs, options.sink.clone());
-    let names = || old.iter().map(|spec| spec.name.as_str()).collect::<Vec<_>>().join(", ");
-    ensure!(!old.is_empty(), "the job has no --sink, and none can be added; submit a new job");
-    for (new, text) in parse(changed)?.specs.iter().zip(changed) {
-        let find = |same: fn(&Spec, &Spec) -> bool| old.iter().position(|old| same(old, new));
-        let at = find(|old, new| old.name == new.name)
-            .or_else(|| find(|old, new| old.identity == new.identity))
-            .with_context(|| {
-                format!(
-                    "--sink `{}` replaces none of the job's sinks ({}); its database or bucket and its prefix must stay \
-                     the same, and so must its address if another sink has the same database",
-                    new.name,
-                    names()
-                )
-            })?;
+fn parse(options: &JobOptions, sinks: &[String]) -> anyhow::Result<Vec<Spec>> {
+    Ok(SinkConfig::parse(&JobOptions { sink: sinks.to_vec(), ..options.clone() })?.specs)
+}
+
+fn names(specs: &[Spec]) -> String {
+    if specs.is_empty() {
+        return "it has none".to_owned();
+    }
+    Vec::from_iter(specs.iter().map(|spec| spec.name.as_str())).join(", ")
+}
+
+fn kind(spec: &Spec) -> &str {
+    spec.name.split([':', '?']).next().unwrap_or_default()
+}
+
+/// The position of the sink that has the same data as `wanted`.
+fn find(specs: &[Spec], wanted: &Spec) -> Option<usize> {
+    let by_name = specs.iter().position(|spec| spec.name == wanted.name);
+    by_name.or_else(|| specs.iter().position(|spec| spec.identity == wanted.identity))
+}
+
+/// The job's `--sink` values, with each of `changed` in place of the one that has the same data, and whether any is new. Unless
+/// `adds_any`, a new one must be of a new kind, because it is more likely a mistyped address.
+pub fn merge_sinks(
+    options: &JobOptions,
+    changed: &[String],
+    adds_any: bool,
+) -> anyhow::Result<(Vec<String>, bool)> {
+    let old = parse(options, &options.sink)?;
+    let mut sinks = options.sink.clone();
+    let mut is_replaced = vec![false; old.len()];
+    for (new, text) in parse(options, changed)?.iter().zip(changed) {
+        let is_named = |at: &usize| old[*at].name == new.name;
+        let Some(at) = find(&old, new).filter(|at| is_named(at) || !is_replaced[*at]) else {
+            ensure!(
+                adds_any || old.iter().all(|old| kind(old) != kind(new)),
+                "--sink `{}` replaces none of the job's sinks ({}); its database or bucket and its prefix must stay the same, and \
+                 so must its address if another sink has the same database; `job submit --apply` adds a second sink of one kind",
+                new.name,
+                names(&old)
+            );
+            sinks.push(text.clone());
+            continue;
+        };
         ensure!(
             (old[at].pages, old[at].items) == (new.pages, new.items),
             "--sink `{}`: `only` cannot change; give it as in `dolomedes job show --json`",
             new.name
         );
         sinks[at].clone_from(text);
+        is_replaced[at] = true;
     }
-    Ok(sinks)
+    let has_new = sinks.len() > old.len();
+    Ok((sinks, has_new))
+}
+
+/// Takes out the sink that `text` names. It needs no credentials.
+pub fn remove_sink(options: &mut JobOptions, text: &str) -> anyhow::Result<()> {
+    let old = parse(options, &options.sink)?;
+    let wanted = Spec::parse(text, options)?;
+    let at = old.iter().position(|spec| spec.name == wanted.name);
+    let at = at.with_context(|| {
+        format!("--remove-sink `{}` is none of the job's sinks ({})", wanted.name, names(&old))
+    })?;
+    options.sink.remove(at);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -52,13 +91,17 @@ mod tests {
             ("clickhouse://a/db clickhouse://b/db", "clickhouse://c/db", Err("replaces none")),
             ("clickhouse://a/db", "clickhouse://u:secret@a/other", Err("replaces none")),
             ("clickhouse://a/db", "clickhouse://a/db?only=pages", Err("`only` cannot change")),
-            ("", "csv", Err("has no --sink")),
+            ("", "csv", Ok("csv")),
+            ("csv clickhouse://a/db", "parquet", Ok("csv clickhouse://a/db parquet")),
         ] {
             let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
             let options =
                 JobOptions { sink: list(stored), rules_text: Some(String::new()), ..JobOptions::default() };
-            match (replace_sinks(&options, &list(changed)).map_err(|error| format!("{error:#}")), expected) {
-                (Ok(sinks), Ok(expected)) => assert_eq!(sinks, list(expected)),
+            match (
+                merge_sinks(&options, &list(changed), false).map_err(|error| format!("{error:#}")),
+                expected,
+            ) {
+                (Ok((sinks, _)), Ok(expected)) => assert_eq!(sinks, list(expected)),
                 (Err(error), Err(says)) => {
                     assert!(error.contains(says) && !error.contains("secret"), "{error}")
                 }

@@ -17,6 +17,8 @@ const MAX_SINKS: usize = 8;
 pub struct SinkConfig {
     pub(in crate::sink) specs: Vec<Spec>,
     pub(in crate::sink) spool_bytes: Option<u64>,
+    /// Whether a sink of earlier runs may be missing.
+    pub(in crate::sink) allows_removal: bool,
 }
 
 /// What the sinks need to know about a crawl.
@@ -75,7 +77,20 @@ impl SinkConfig {
         // A node may crawl all shards, each with a spool.
         let whole = options.spool_size.unwrap_or(dolomedes_storage::spool::SpoolOptions::default().max_bytes);
         let of_shard = options.shards.filter(|shards| *shards > 1).map(|shards| whole / u64::from(shards));
-        Ok(Self { specs, spool_bytes: of_shard.or(options.spool_size) })
+        Ok(Self { specs, spool_bytes: of_shard.or(options.spool_size), allows_removal: false })
+    }
+
+    /// Stops delivering to the sinks of earlier runs that it lacks.
+    #[doc(hidden)]
+    pub fn allow_removal(&mut self) {
+        self.allows_removal = true;
+    }
+
+    /// The sinks without their credentials, and without standard output.
+    #[doc(hidden)]
+    pub fn names(&self) -> Vec<String> {
+        let lasting = self.specs.iter().filter(|spec| spec.target.location() != Location::Stdout);
+        lasting.map(|spec| spec.name.clone()).collect()
     }
 
     #[doc(hidden)]

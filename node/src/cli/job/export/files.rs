@@ -23,12 +23,14 @@ pub(super) type Lengths = BTreeMap<String, u64>;
 
 pub(super) struct Files {
     out: PathBuf,
+    /// Ends the names of the staged files.
+    suffix: String,
     pub lengths: Lengths,
 }
 
 impl Files {
     pub(super) fn new(out: PathBuf) -> anyhow::Result<Self> {
-        let mut files = Self { out, lengths: Lengths::new() };
+        let mut files = Self { out, suffix: "dolomedes-part".to_owned(), lengths: Lengths::new() };
         files.begin(PAGES)?;
         // The lines of a replaced export must not stay beside the new records.
         for name in COMBINED {
@@ -61,15 +63,35 @@ impl Files {
         self.with_file(name, |mut file| file.write_all(data))
     }
 
-    /// Rolls the files back to these lengths.
-    pub(super) fn roll_back(&mut self, lengths: Lengths) -> anyhow::Result<()> {
-        for name in self.lengths.keys() {
-            match lengths.get(name) {
-                Some(&length) => self.with_file(name, |file| file.set_len(length))?,
-                None => remove(&self.staged(name))?,
-            }
+    /// Separate files for one source, so that several can be received at once. Dropping them removes them.
+    pub(super) fn for_source(&self, number: usize) -> Self {
+        Self { out: self.out.clone(), suffix: format!("{number}.{}", self.suffix), lengths: Lengths::new() }
+    }
+
+    pub(super) fn clear(&mut self) {
+        for name in std::mem::take(&mut self.lengths).into_keys() {
+            // Already gone if the export was completed.
+            let _ = fs::remove_file(self.staged(&name));
         }
-        self.lengths = lengths;
+    }
+
+    /// Takes over the files of one source.
+    pub(super) fn absorb(&mut self, source: &Self) -> anyhow::Result<()> {
+        for (name, &length) in &source.lengths {
+            // A download is named after its content.
+            if Path::new(name).starts_with(dolomedes_sink::record::FILES_DIR)
+                && self.lengths.contains_key(name)
+            {
+                continue;
+            }
+            self.begin(name)?;
+            let before = self.lengths.get(name).copied().unwrap_or(0);
+            self.with_file(name, |mut file| match before {
+                0 => fs::rename(source.staged(name), self.staged(name)),
+                _ => std::io::copy(&mut File::open(source.staged(name))?, &mut file).map(drop),
+            })?;
+            self.lengths.insert(name.clone(), before + length);
+        }
         Ok(())
     }
 
@@ -179,16 +201,13 @@ impl Files {
     }
 
     fn staged(&self, name: &str) -> PathBuf {
-        self.out.join(format!("{name}.dolomedes-part"))
+        self.out.join(format!("{name}.{}", self.suffix))
     }
 }
 
 impl Drop for Files {
     fn drop(&mut self) {
-        for name in self.lengths.keys() {
-            // Already gone if the export was completed.
-            let _ = fs::remove_file(self.staged(name));
-        }
+        self.clear();
     }
 }
 
@@ -212,8 +231,4 @@ fn sync_parents(files: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<()> 
         file::sync(&dir).with_context(|| format!("cannot sync `{}`", dir.display()))?;
     }
     Ok(())
-}
-
-fn remove(path: &Path) -> anyhow::Result<()> {
-    fs::remove_file(path).with_context(|| format!("cannot remove `{}`", path.display()))
 }

@@ -1,0 +1,166 @@
+//! All that changes the spec of a job: the UpdateJob and ChangeJob calls, and the repair of lost records.
+
+use std::time::Duration;
+
+use dolomedes_crawl::{
+    config::difference::{Difference, without},
+    crawl::queue_rules,
+};
+use dolomedes_raft::{
+    command::{Command, QueueState},
+    group::Group,
+    machine::read::QueueInfo,
+};
+use dolomedes_rpc::ext::{
+    ChangeJobReply, ChangeJobRequest, OptionDifference, job_changes_client::JobChangesClient,
+    job_changes_server::JobChanges,
+};
+use tokio::{sync::Mutex, time::timeout};
+use tonic::{Request, Status};
+
+use super::{
+    AFTER_UPDATE, JobService, bad, cancelled, check_sinks, config_of, describe, find, forbidden, lifecycle,
+    shards,
+};
+use crate::{
+    api::{Answer, submit, there},
+    jobs::{
+        Change, Changes, Spec,
+        frontiers::settle,
+        spec::{HISTORY_SINCE, newest_option},
+    },
+};
+
+/// How long a round waits to learn whether records are lost.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Serializes the read-modify-write of specs on the leader.
+pub(super) static UPDATING: Mutex<()> = Mutex::const_new(());
+
+#[tonic::async_trait]
+impl JobChanges for JobService {
+    async fn change_job(&self, request: Request<ChangeJobRequest>) -> Answer<ChangeJobReply> {
+        let group = self.group_of(&request.get_ref().name);
+        let here = |group, request| self.change(group, request);
+        self.0.rpc.serve(group, request, here, there!(JobChangesClient.change_job)).await
+    }
+}
+
+pub(super) async fn stored(group: &Group, name: &str) -> Result<(QueueInfo, Spec), Status> {
+    let (info, spec) = find(group, name).await?;
+    let spec = Spec::read(&spec.unwrap_or_default())
+        .map_err(|error| Status::failed_precondition(format!("{error:#}")))?;
+    Ok((info, spec))
+}
+
+impl JobService {
+    /// Runs on the leader of the job's group.
+    pub(super) async fn change(
+        &self,
+        group: Group,
+        request: ChangeJobRequest,
+    ) -> Result<ChangeJobReply, Status> {
+        let name = &request.name;
+        shards::require_whole(name)?;
+        self.0.rpc.require(lifecycle::SINCE, "job update").await?;
+        let given = if request.is_whole {
+            Spec::options(&request.options)
+        } else {
+            Changes::parse(&request.options).and_then(|it| it.given())
+        };
+        let given = given.map_err(bad)?;
+        self.0.supervisor.policy.check(&given).map_err(forbidden)?;
+
+        // Only the given sinks: the others may be down, or wait for their own update.
+        let (_, old, mut change) = self.plan_change(&group, &request).await?;
+        change.spec.options.sink =
+            if request.is_whole { without(&given.sink, &old.options.sink) } else { given.sink };
+        if !change.spec.options.sink.is_empty() {
+            self.0.supervisor.policy.admit(name, &change.spec.options).map_err(forbidden)?;
+            check_sinks(&config_of(&change.spec)?, &change.spec).await?;
+        }
+
+        let turn = UPDATING.lock().await;
+        let (info, old, change) = self.plan_change(&group, &request).await?;
+        if !request.dry_run {
+            if change.has("every") {
+                super::rounds::set_schedule(&group, info.id, &change.spec, old.options.every.is_some())
+                    .await?;
+            }
+            store(&group, &info, &change.spec).await?;
+            drop(turn);
+            self.announce(name, &info).await;
+            if change.spec.options.every.is_some() {
+                self.repair_losses(&group, name).await?;
+            }
+        }
+
+        let (info, stored) = find(&group, name).await?;
+        let to_wire =
+            |Difference { option, removed, added, notes }| OptionDifference { option, removed, added, notes };
+        let differences = change.differences.into_iter().map(to_wire).collect();
+        Ok(ChangeJobReply { job: Some(describe(group.number(), info, stored.as_ref())), differences })
+    }
+
+    /// The job, its spec, and a change that is valid.
+    async fn plan_change(
+        &self,
+        group: &Group,
+        request: &ChangeJobRequest,
+    ) -> Result<(QueueInfo, Spec, Change), Status> {
+        let (info, old) = stored(group, &request.name).await?;
+        let change = Change::new(&old, request).map_err(bad)?;
+        // A cancelled job still delivers its records.
+        if info.state == QueueState::Cancelled && !change.only_output() {
+            return Err(cancelled(&request.name));
+        }
+        for (version, option) in
+            change.since.clone().into_iter().chain(newest_option(&change.spec.options).map_err(bad)?)
+        {
+            self.0.rpc.require(version, &format!("job update --{option}")).await?;
+        }
+        config_of(&change.spec)?;
+        Ok((info, old, change))
+    }
+
+    /// The URLs of the caller's next command must get the new spec.
+    async fn announce(&self, name: &str, info: &QueueInfo) {
+        if info.is_head() {
+            settle(&self.0.node, &info.name).await;
+        }
+        self.ask_nodes(name, Some(AFTER_UPDATE)).await;
+    }
+
+    /// Has the job's next round write everything again, if records are missing that no round has made up for. Runs on the leader of
+    /// the job's group.
+    pub(super) async fn repair_losses(&self, group: &Group, name: &str) -> Result<(), Status> {
+        let (info, spec) = stored(group, name).await?;
+        let is_continuous = spec.options.every.is_some();
+        let is_between_rounds = info.counters.ready + info.counters.delayed + info.counters.leased == 0
+            || info.state == QueueState::BudgetReached;
+        if self.0.node.cluster_version() < HISTORY_SINCE || !(is_continuous || is_between_rounds) {
+            return Ok(());
+        }
+
+        // A round that starts without the answer has the loss in its verdict.
+        let Ok(Ok(audit)) = timeout(self.0.node.extend(AUDIT_TIMEOUT), self.0.store.audit(name)).await else {
+            return Ok(());
+        };
+        let Some(losses) = audit.to_repair(is_continuous) else { return Ok(()) };
+
+        let turn = UPDATING.lock().await;
+        let (info, mut spec) = stored(group, name).await?;
+        spec.repair_in(audit.round + 1, losses);
+        store(group, &info, &spec).await?;
+        drop(turn);
+        tracing::info!(job = name, "records are missing, so the next round writes every page and item again");
+        self.announce(name, &info).await;
+        Ok(())
+    }
+}
+
+async fn store(group: &Group, info: &QueueInfo, spec: &Spec) -> Result<(), Status> {
+    let config = queue_rules(&config_of(spec)?, info.config.retention_ms);
+    let spec = Some(spec.bytes().map_err(bad)?.into());
+    submit(group, Command::ConfigureQueue { queue: info.id, config, spec }, None).await.map(drop)
+}
