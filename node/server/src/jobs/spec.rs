@@ -6,11 +6,12 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use dolomedes_crawl::{
     config::{CrawlConfig, History, RenderConfig, resolve},
-    crawl::{Retired, random_seed, start_directories},
+    crawl::{Retired, queue_rules, random_seed, start_directories},
 };
 use dolomedes_document::url::canonical::CanonicalRules;
 use dolomedes_items::RuleVersion;
 use dolomedes_options::{JobOptions, document::Document, file, redact, versions};
+use dolomedes_raft::{command::Command, machine::read::QueueInfo};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -150,6 +151,13 @@ impl Spec {
     /// Encodes the spec for storage.
     pub(crate) fn bytes(&self) -> anyhow::Result<Vec<u8>> {
         Ok(serde_json::to_vec(self)?)
+    }
+
+    /// The command that makes it the spec of a job that exists.
+    pub(crate) fn to_command(&self, job: &QueueInfo) -> anyhow::Result<Command> {
+        let config = resolve::job(self.seeds.clone(), &self.options, "/".into(), "/".into())?;
+        let config = queue_rules(&config, job.config.retention_ms);
+        Ok(Command::ConfigureQueue { queue: job.id, config, spec: Some(self.bytes()?.into()) })
     }
 
     /// Gives a job without `--copies` that many.

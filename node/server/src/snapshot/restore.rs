@@ -229,12 +229,7 @@ fn plan_repairs(
                     round + u64::from(exported || lacks_history),
                     Losses::of_restore(lacks_history),
                 );
-                let configure = Command::ConfigureQueue {
-                    queue: job.id,
-                    config: job.config,
-                    spec: Some(spec.bytes()?.into()),
-                };
-                let reply = restore.apply(group, configure)?;
+                let reply = restore.apply(group, spec.to_command(&job)?)?;
                 ensure!(reply == Reply::Done, "cannot restore `{}`: {reply:?}", job.name);
             }
         }

@@ -136,6 +136,10 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
     }
     let mut text = format!("job {} is updated; {}", job.name, condition(&job));
     text.extend(times.as_ref().map(times::future));
+    if !request.seeds.is_empty() && job.state() == JobState::Finished {
+        text +=
+            &format!("\nthe next round visits the new seeds; `dolomedes job refresh {}` starts it", job.name);
+    }
     if changes.contains_key("copies") {
         text += &format!("\nto wait for its copies, run `dolomedes job copies {}`", job.name);
     }

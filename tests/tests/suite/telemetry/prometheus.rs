@@ -111,9 +111,11 @@ fn check_crawl(lab: &Lab, prometheus: &Prometheus) {
         prometheus.wait_until(&query, |values| values.iter().any(|value| value.is_finite()));
     }
     let alerts = fs::read_to_string(repository("deploy/prometheus/alerts.yml")).unwrap();
-    // The others exist only with a schedule or a failing sink, which `operations::problems` has.
-    let always =
-        |word: &&str| word.starts_with("crawler_") && !word.contains("snapshot") && !word.contains("blocked");
+    // The others exist only with a schedule, a failing sink or a second round, which other tests have.
+    let always = |word: &&str| {
+        word.starts_with("crawler_")
+            && !["snapshot", "blocked", "incomplete"].iter().any(|it| word.contains(it))
+    };
     for metric in alerts.split(|c: char| !c.is_alphanumeric() && c != '_').filter(always) {
         prometheus.wait_until(metric, |values| !values.is_empty());
     }

@@ -2,15 +2,8 @@
 
 use std::time::Duration;
 
-use dolomedes_crawl::{
-    config::difference::{Difference, without},
-    crawl::queue_rules,
-};
-use dolomedes_raft::{
-    command::{Command, QueueState},
-    group::Group,
-    machine::read::QueueInfo,
-};
+use dolomedes_crawl::config::difference::{Difference, without};
+use dolomedes_raft::{command::QueueState, group::Group, machine::read::QueueInfo};
 use dolomedes_rpc::ext::{
     ChangeJobReply, ChangeJobRequest, OptionDifference, job_changes_client::JobChangesClient,
     job_changes_server::JobChanges,
@@ -87,7 +80,7 @@ impl JobService {
                 super::rounds::set_schedule(&group, info.id, &change.spec, old.options.every.is_some())
                     .await?;
             }
-            store(&group, &info, &change.spec).await?;
+            submit(&group, change.spec.to_command(&info).map_err(bad)?, None).await?;
             drop(turn);
             self.announce(name, &info).await;
             if change.spec.options.every.is_some() {
@@ -151,16 +144,10 @@ impl JobService {
         let turn = UPDATING.lock().await;
         let (info, mut spec) = stored(group, name).await?;
         spec.repair_in(audit.round + 1, losses);
-        store(group, &info, &spec).await?;
+        submit(group, spec.to_command(&info).map_err(bad)?, None).await?;
         drop(turn);
         tracing::info!(job = name, "records are missing, so the next round writes every page and item again");
         self.announce(name, &info).await;
         Ok(())
     }
-}
-
-async fn store(group: &Group, info: &QueueInfo, spec: &Spec) -> Result<(), Status> {
-    let config = queue_rules(&config_of(spec)?, info.config.retention_ms);
-    let spec = Some(spec.bytes().map_err(bad)?.into());
-    submit(group, Command::ConfigureQueue { queue: info.id, config, spec }, None).await.map(drop)
 }
