@@ -357,7 +357,8 @@ impl Census {
 
         let state = State::Unread(Obstacle::Exclusion);
         let (attempt, ended_at) = (stock.history.latest.attempt, stock.history.at);
-        let page = Page { root: Some(Root::FormerSeed), state, attempt, ended_at, ..page };
+        // It counts as repeated, because no second reading may request it.
+        let page = Page { root: Some(Root::FormerSeed), state, attempt, ended_at, repeats: 1, ..page };
         self.pages.extend(self.keeps_pages.then_some(page));
     }
 

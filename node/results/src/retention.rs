@@ -73,12 +73,13 @@ pub struct History {
     pasts: HashMap<u128, Past>,
     /// Whether each line is removable and before the cutoff.
     is_candidate: Vec<bool>,
+    is_recent: Vec<bool>,
 }
 
 impl History {
     /// Lines from `cutoff_ms` on stay.
     pub fn new(cutoff_ms: u64) -> Self {
-        Self { cutoff_ms, pasts: HashMap::new(), is_candidate: Vec::new() }
+        Self { cutoff_ms, pasts: HashMap::new(), is_candidate: Vec::new(), is_recent: Vec::new() }
     }
 
     /// The number of lines so far.
@@ -98,6 +99,7 @@ impl History {
         anyhow::ensure!(event.rank.time_ms > 0, "its `fetched_at` is not a time");
         let is_old = event.rank.time_ms < self.cutoff_ms;
         let is_tombstone = event.observation == Observation::Gone;
+        self.is_recent.push(!is_old);
         self.is_candidate.push(is_old && access != Access::Fixed);
 
         let past = self.pasts.entry(event.key).or_default();
@@ -116,6 +118,17 @@ impl History {
             lower(&mut past.first_failure, event.rank);
         }
         Ok(())
+    }
+
+    /// Whether an archive still needs each record's response: it is recent, or a later 304 may refer to it.
+    pub fn needed_responses(&self) -> Vec<bool> {
+        let mut needed = self.is_recent.clone();
+        for state in self.pasts.values().filter_map(|past| past.state) {
+            if let Some(content) = state.content.filter(|_| state.observation != Observation::Gone) {
+                needed[content.place() as usize] = true;
+            }
+        }
+        needed
     }
 
     /// Whether each line goes, in the order in which they were added.

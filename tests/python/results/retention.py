@@ -3,7 +3,7 @@
 import json
 
 from complete.notices import prose
-from kit import HTTP, Site, dolomedes, html, temporary_directory, wait_for
+from kit import HTTP, Response, Site, dolomedes, html, temporary_directory, wait_for
 from render.harness import json_lines
 from results.harness import ShopCluster, content
 from tables.harness import Postgres, prices
@@ -105,3 +105,31 @@ def test_only_a_cursor_that_would_miss_a_deletion_is_refused():
     lines, _ = node.stream(path)
     rest, last = node.stream(f"{path}?cursor={lines[0]['cursor']}")
     assert rest == lines[1:] and last["end"]["complete"]
+
+
+def test_warc_files_go_unless_a_later_visit_refers_to_them():
+    cluster, shop = ShopCluster(2), Shop()
+    shop.routes["/fixed"] = lambda request: Response(status=304) if request.headers["If-None-Match"] else html("Fixed", headers={"ETag": '"1"'})
+    cluster.submit(shop, "--seed", shop.url("/fixed", "fixed.test"), "--rules-text", RULES, "--accept-gone", "--warc", "--keep", 1, "--copies", 2, "--wait")
+    export = cluster.export()
+
+    def responses():
+        lines = (cluster.export("--replace", into=export).out / "warc/index.cdxj").read_text().splitlines()
+        return [json.loads(line.split(" ", 2)[2]) for line in lines]
+
+    def versions():
+        return len({it["digest"] for it in responses() if it["url"] == shop.seeds[0]})
+
+    def is_freed():
+        return any(not path.stat().st_size for node in cluster.up() for path in node.data.glob("jobs/copies/*/out/warc/*.gz"))
+
+    while shop.night < 6 or not is_freed():
+        assert shop.night < 14
+        next_night(cluster, shop)
+        # The first night's file, the last one before the kept round, that round's, and the one that each node has open.
+        wait_for("retention", lambda: versions() <= 4)
+    assert [it["status"] for it in responses() if "fixed" in it["url"] and it.get("mime") == "text/html"] == ["200"]
+    assert all((export.out / "warc" / it["filename"]).stat().st_size >= int(it["offset"]) + int(it["length"]) for it in responses())
+    cluster("job", "copies", "shop", "--verify")
+    cluster.nodes[0].restart()
+    next_night(cluster, shop)

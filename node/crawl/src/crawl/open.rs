@@ -183,7 +183,7 @@ pub(crate) async fn open(
             ..WarcOptions::default()
         };
         let mut warc = Warc::open(&config.job.out, &offsets, warc)?;
-        if config.run.keep.is_some() && !in_cluster {
+        if config.run.keep.is_some() {
             warc.end_file();
         }
         sinks.push(Box::new(warc));

@@ -17,7 +17,7 @@ use super::{
     copies::{plan::head, reader},
     item_lines::settled_parts,
 };
-use crate::jobs::Part;
+use crate::jobs::{Part, spec::HISTORY_SINCE};
 
 const POLL: Duration = Duration::from_secs(5);
 const POLL_PER_PART: Duration = Duration::from_millis(200);
@@ -38,6 +38,7 @@ impl Store {
         job: &str,
         own: Part,
         policy: Policy,
+        warc_size: u64,
     ) -> anyhow::Result<Option<Plan>> {
         let copies = self.copies().context("the cluster is not upgraded")?;
         let mut parts = settled_parts(&copies, job).await?;
@@ -65,7 +66,8 @@ impl Store {
             );
             readers.push(best);
         }
-        Plan::make(&mut readers, own, policy, &self.dir).await
+        let warc_size = (self.node.cluster_version() >= HISTORY_SINCE).then_some(warc_size);
+        Plan::make(&mut readers, own, policy, warc_size, &self.dir).await
     }
 
     /// Runs until it is dropped.

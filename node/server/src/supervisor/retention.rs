@@ -105,7 +105,8 @@ impl Supervisor {
 
         let policy = Policy { keep, is_continuous: spec.options.every.is_some(), now_ms: wall_ms() };
         let mut bytes = 0;
-        if let Some(plan) = self.store.plan_retention(&job, part, policy).await? {
+        let config = spec.config(&disk.0)?;
+        if let Some(plan) = self.store.plan_retention(&job, part, policy, config.run.warc_size).await? {
             let closed = self.begin_transit(name, part).await?;
             let disk = disk.clone();
             bytes = plan.bytes;
@@ -121,7 +122,6 @@ impl Supervisor {
             if cutoff_ms == 0 {
                 return Ok(Pruned::default());
             }
-            let config = spec.config(&disk.0)?;
             Ok(Pruned {
                 bytes,
                 ..prune_sinks(config.sink_settings(), &disk.0.join("sinks"), Some(&job), cutoff_ms)?

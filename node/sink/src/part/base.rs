@@ -48,6 +48,45 @@ pub struct Base {
     pub removed: u64,
     /// They were all older than this.
     pub cutoff_ms: u64,
+    /// From cluster version 6.
+    #[serde(default, skip_serializing_if = "Archives::is_empty")]
+    pub(crate) archives: Archives,
+}
+
+/// The numbers of the WARC files that have been removed, as ranges. Every line of the log repeats them, so they are few.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Archives([(u32, u32); 16]);
+
+impl Archives {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The number of a WARC file or its index.
+    pub(crate) fn number_of(file: &str) -> Option<u32> {
+        let name = file.strip_prefix("out/warc/")?;
+        let stem = name.strip_suffix(".warc.gz").or_else(|| name.strip_suffix(".cdxj"))?;
+        stem.rsplit_once('-')?.1.parse().ok()
+    }
+
+    pub(crate) fn contains(&self, file: &str) -> bool {
+        Self::number_of(file)
+            .is_some_and(|number| self.0.iter().any(|(first, end)| (*first..*end).contains(&number)))
+    }
+
+    /// Returns false if there is no room for it.
+    pub(crate) fn insert(&mut self, number: u32) -> bool {
+        let mut new = (number, number.saturating_add(1));
+        for range in self.0.iter_mut().filter(|range| range.0 < range.1) {
+            if range.0 <= new.1 && new.0 <= range.1 {
+                new = (new.0.min(range.0), new.1.max(range.1));
+                *range = (0, 0);
+            }
+        }
+        let Some(free) = self.0.iter_mut().find(|range| range.0 >= range.1) else { return false };
+        *free = new;
+        true
+    }
 }
 
 impl Base {
@@ -76,7 +115,7 @@ impl Base {
             Some(name) => {
                 name.split('/').next().and_then(|generation| generation.parse().ok()) < Some(self.kept.0)
             }
-            None => block.at < self.floor(&block.file),
+            None => block.at < self.floor(&block.file) || self.archives.contains(&block.file),
         }
     }
 

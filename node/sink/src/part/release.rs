@@ -48,6 +48,13 @@ impl Disk {
             }
         }
 
+        // The empty files stay, because the sink counts its files by their numbers.
+        for path in files_below(&self.0.join("out/warc")).map_err(io::Error::other)? {
+            if path.strip_prefix(&self.0).is_ok_and(|name| base.archives.contains(&name.to_string_lossy())) {
+                File::options().write(true).open(path)?.set_len(0)?;
+            }
+        }
+
         for (name, floor) in FILES.into_iter().zip(base.floors).chain([(LOG, base.start.0)]) {
             let path = self.0.join(name);
             if floor > SPARED_BYTES && path.exists() {

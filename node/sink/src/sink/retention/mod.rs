@@ -3,6 +3,7 @@
 
 mod archive;
 mod cutoff;
+mod part_archives;
 mod plan;
 mod rewrite;
 
@@ -90,7 +91,7 @@ pub fn prune_sinks(
             None => pruned.unaffected.push(spec.name.clone()),
         }
     }
-    for name in ["files", "screenshots", "skipped.jsonl"].into_iter().chain(job.map(|_| "warc")) {
+    for name in ["files", "screenshots", "skipped.jsonl"] {
         if settings.out.join(name).exists() {
             pruned.unaffected.push(name.to_owned());
         }

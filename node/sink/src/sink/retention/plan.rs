@@ -6,7 +6,7 @@ use anyhow::ensure;
 use dolomedes_netproto::wire::v1::PartHead;
 use dolomedes_results::retention::is_gone;
 
-use super::{Access, History, Policy, Rounds, unix_ms};
+use super::{Access, History, Policy, Rounds, part_archives::PartArchives, unix_ms};
 use crate::{
     part::{
         Base, Block, Disk, Reader,
@@ -35,10 +35,12 @@ pub struct Plan {
 
 impl Plan {
     /// `parts` are all of the job, in the same order on every node. `None` if the part at `own` has no further history to remove.
+    /// `warc_size` is `None` if some node could not read a base without WARC files.
     pub async fn make(
         parts: &mut [Reader],
         own: usize,
         policy: Policy,
+        warc_size: Option<u64>,
         scratch: &Path,
     ) -> anyhow::Result<Option<Self>> {
         let mut rounds = Rounds::default();
@@ -80,6 +82,10 @@ impl Plan {
                     part.each_line(file, |end, line| history.add(line, file == PAGES, access(end))).await?;
                 }
             }
+            if let (Some(warc_size), [PAGES]) = (warc_size, files) {
+                plan.drop_archives(&mut parts[own], &history.needed_responses()[firsts[0]..], warc_size)
+                    .await?;
+            }
             let outdated = history.outdated();
             for (file, first) in files.iter().zip(firsts) {
                 plan.keep_lines(&mut parts[own], file, &outdated[first..]).await?;
@@ -118,6 +124,33 @@ impl Plan {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// `is_needed` has an entry for each line of pages.jsonl.
+    async fn drop_archives(
+        &mut self,
+        reader: &mut Reader,
+        is_needed: &[bool],
+        warc_size: u64,
+    ) -> anyhow::Result<()> {
+        let mut archives = PartArchives::default();
+        let mut position = PartHead::default();
+        while let Some(entries) = reader.entries(&mut position).await? {
+            entries.iter().for_each(|entry| archives.add(entry));
+        }
+        if archives.is_empty() {
+            return Ok(());
+        }
+
+        let mut is_needed = is_needed.iter();
+        let mut needed = Vec::new();
+        let visit = |end, _: &[u8]| {
+            needed.extend((is_needed.next() != Some(&false)).then_some(end));
+            Ok(())
+        };
+        reader.each_line(PAGES, visit).await?;
+        self.bytes += archives.drop_unneeded(&mut self.base, &needed, warc_size);
         Ok(())
     }
 
