@@ -42,7 +42,7 @@ pub type Chunks = ReceiverStream<Result<v1::ExportChunk, Status>>;
 
 /// A part to export.
 pub(crate) enum Input {
-    Checked(Reader),
+    Checked(Box<Reader>),
     /// An earlier release wrote it, and no node has listed its checksums yet.
     Unchecked(Vec<Deliverable>),
 }
@@ -53,7 +53,7 @@ impl Input {
         let reader = local_reader(&dirs)?;
         let is_unlisted = |dir: &&PathBuf| !Disk(dir.to_path_buf()).has_log();
         let Some(dir) = dirs.iter().find(is_unlisted).filter(|_| reader.head.sequence == 0) else {
-            return Ok(Self::Checked(reader));
+            return Ok(Self::Checked(Box::new(reader)));
         };
         let describe = |(name, bytes): (String, u64)| Deliverable {
             path: dir.join(&name),

@@ -123,7 +123,7 @@ impl Store {
             parts.push(Readable {
                 holder: holder(&view.record),
                 key: part_key(id.origin, FrontierName::new(&id.job).shard()),
-                input: Input::Checked(reader(&copies, &view)),
+                input: Input::Checked(Box::new(reader(&copies, &view))),
                 gap: view.gap(!has_stopped),
                 may_be_short: view.original().is_none(),
             });

@@ -53,6 +53,6 @@ pub async fn export_survivors(
     };
     let mut views = surviving_parts(client, nodes).await?;
     views.retain(|view| job_of(&view.id().job) == job && !view.stored.iter().any(is_held));
-    let inputs = views.iter().map(|view| Input::Checked(reader(client, view))).collect();
+    let inputs = views.iter().map(|view| Input::Checked(Box::new(reader(client, view)))).collect();
     Ok((views.iter().map(|view| view.id().origin).collect(), export::stream(inputs, None)))
 }
