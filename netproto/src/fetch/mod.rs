@@ -26,6 +26,7 @@ mod address_limit;
 pub mod alt_svc;
 mod body;
 mod budget;
+mod bare_certificate;
 mod client_identity;
 mod config;
 pub mod cookies;

@@ -8,13 +8,14 @@ use rustls::client::{
     ClientSessionMemoryCache, ClientSessionStore, Resumption, Tls12ClientSessionValue,
     Tls13ClientSessionValue, WebPkiServerVerifier,
 };
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, NamedGroup, SignatureScheme};
 
 use super::config::{ConfigError, HttpVersions, TransportOptions};
 use super::intermediates::{self, Intermediates};
 use super::trust::{self, Trust};
-use super::{phase, tls_message};
+use super::{bare_certificate, phase, tls_message};
 
 /// Servers whose sessions are remembered for resumption.
 const SESSIONS: usize = 4096;
@@ -38,16 +39,12 @@ pub(super) fn client_config(
     downloaded: Arc<Intermediates>,
 ) -> Result<ClientConfig, ConfigError> {
     let provider = Arc::new(options.tls_profile.provider());
-    let trust = Trust::new(ca_pem)?;
-    let verifier =
-        WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::clone(&provider))
-            .build()
-            .map_err(|error| ConfigError::Tls(error.to_string()))?;
+    let verifier = Verifier::new(Trust::new(ca_pem)?, &provider, downloaded)?;
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&options.tls_profile.versions())
         .map_err(|error| ConfigError::Tls(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { verifier, trust, downloaded }))
+        .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     if let Some(identity) = &options.identity {
         config.client_auth_cert_resolver = identity.resolver();
@@ -61,7 +58,8 @@ pub(super) fn client_config(
     Ok(config)
 }
 
-/// TLS for a protocol other than HTTP, trusting the same certificates as a fetcher with `ca_pem`.
+/// TLS for a protocol other than HTTP, trusting the same certificates as a fetcher with `ca_pem`. One that `ca_pem` has
+/// issued may also name its host only in the subject.
 ///
 /// # Errors
 /// If `ca_pem` holds no valid certificates.
@@ -72,6 +70,13 @@ pub fn tls_config(ca_pem: Option<&[u8]>) -> Result<ClientConfig, ConfigError> {
         &TransportOptions::default(),
         Arc::new(Intermediates::new()),
     )?;
+    let provider = Arc::clone(config.crypto_provider());
+    let trust = Trust::new(ca_pem)?;
+    config.dangerous().set_certificate_verifier(Arc::new(bare_certificate::Verifier {
+        authorities: trust.from_file.clone(),
+        usual: Arc::new(Verifier::new(trust, &provider, Arc::new(Intermediates::new()))?),
+        algorithms: provider.signature_verification_algorithms,
+    }));
     config.alpn_protocols.clear();
     config.resumption = Resumption::disabled();
     Ok(config)
@@ -148,6 +153,13 @@ struct Verifier {
 }
 
 impl Verifier {
+    fn new(trust: Trust, provider: &Arc<CryptoProvider>, downloaded: Arc<Intermediates>) -> Result<Self, ConfigError> {
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::clone(provider))
+            .build()
+            .map_err(|error| ConfigError::Tls(error.to_string()))?;
+        Ok(Self { verifier, trust, downloaded })
+    }
+
     fn verify(
         &self,
         end_entity: &CertificateDer<'_>,

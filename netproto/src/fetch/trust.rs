@@ -37,7 +37,7 @@ pub(super) fn system_store_error() -> Option<&'static str> {
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) roots: Arc<RootCertStore>,
-    from_file: Vec<CertificateDer<'static>>,
+    pub(super) from_file: Vec<CertificateDer<'static>>,
 }
 
 impl Trust {

@@ -2,6 +2,8 @@
 //!
 //! Sources: the IETF's draft-ietf-aipref-vocab and -attach, Content Signals, the W3C's TDM Reservation Protocol, and `noai`.
 
+mod embedded;
+
 use std::sync::LazyLock;
 
 use http::HeaderMap;
@@ -111,7 +113,7 @@ impl Usage {
         })
     }
 
-    /// Adds what the headers and the meta elements of a response say to the crawler with the product token `agent`.
+    /// Adds what the headers of a response, and the metadata of its page or file, say to the crawler with the product token `agent`.
     pub fn add_response(&mut self, headers: &HeaderMap, body: &[u8], agent: &str) {
         for (name, value) in headers {
             let text = || String::from_utf8_lossy(value.as_bytes());
@@ -123,6 +125,10 @@ impl Usage {
                 }
                 _ => {}
             }
+        }
+
+        if let Some(value) = embedded::reservation(body) {
+            return self.set_tdm_reservation(value);
         }
 
         // Few pages have such an element, so the others are not parsed. The words cannot be seen in UTF-16.

@@ -64,7 +64,8 @@ pub(super) fn select<'a>(file: &'a [u8], token: &[u8]) -> Selection<'a> {
     let mut any = Selection::default();
     let mut sitemaps = Vec::new();
     let (mut is_named, mut for_own, mut for_any, mut in_agents) = (false, false, false, false);
-    // A usage line ends a list of agents too, but only for other usage lines. One before all groups is meant for everybody.
+    // `Content-Usage` is a rule (draft-ietf-aipref-attach). `Content-Signal` ends a list of agents only for other usage lines.
+    // A usage line before all groups is meant for everybody.
     let (mut usage_for_own, mut usage_for_any, mut follows_usage) = (true, true, false);
     for line in file.split(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
         let Some((key, value)) = parse(&line[..line.len().min(MAX_LINE)]) else { continue };
@@ -108,6 +109,7 @@ pub(super) fn select<'a>(file: &'a [u8], token: &[u8]) -> Selection<'a> {
             Key::Sitemap => {}
             Key::Usage(source) => {
                 follows_usage = true;
+                in_agents &= source != Source::ContentUsage;
                 for (applies, selection) in [(usage_for_own, &mut own), (usage_for_any, &mut any)] {
                     if applies {
                         selection.usage.add_line(source, &String::from_utf8_lossy(value));

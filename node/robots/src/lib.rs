@@ -5,6 +5,7 @@ mod compat;
 #[cfg(test)]
 mod conformance;
 mod group;
+mod literals;
 pub mod rules;
 pub mod usage;
 pub mod verdict;

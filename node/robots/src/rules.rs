@@ -86,7 +86,7 @@ impl RobotsRules {
         text.extend_from_slice(b"user-agent:*\n");
         for (allow, pattern) in rules {
             text.extend_from_slice(if *allow { b"allow:" } else { b"disallow:" });
-            text.extend_from_slice(pattern);
+            super::literals::push_pattern(&mut text, pattern);
             text.push(b'\n');
         }
         Self {
@@ -100,12 +100,13 @@ impl RobotsRules {
     /// Whether the URL may be fetched. The longest matching rule wins, and `Allow` wins a tie (RFC 9309
     /// section 2.2.2). Only the path and query are matched. `/robots.txt` itself is always allowed.
     pub fn allows(&self, url: &Url) -> bool {
-        self.robots.is_url_allowed(url)
+        self.robots.is_url_allowed(&super::literals::in_url(url))
     }
 
     /// The pattern of the `Disallow` line that decides, if one does.
     pub(super) fn disallowed_by(&self, url: &Url) -> Option<&str> {
-        let rule = self.robots.matching_rule(&url[url::Position::BeforePath..url::Position::AfterQuery]);
+        let encoded = super::literals::in_url(url);
+        let rule = self.robots.matching_rule(&encoded[url::Position::BeforePath..url::Position::AfterQuery]);
         rule.filter(|_| !self.allows(url)).map(|rule| rule.pattern())
     }
 
@@ -188,6 +189,10 @@ mod tests {
             ("User-agent: *\nDisallow: /\nAllow: /$", "/b", false),
             ("User-agent: *\nDisallow: /ab\nAllow: /ab", "/ab", true),
             ("User-agent: *\nDisallow: /foo%2Abar", "/fooxbar", true),
+            ("User-agent: *\nDisallow: /foo%2Abar", "/foo*bar", false),
+            ("User-agent: *\nDisallow: /a?b=%24", "/a?b=$", false),
+            ("User-agent: *\nDisallow: /\nAllow: /a$b", "/a$b", true),
+            ("User-agent: *\nContent-Usage: train-ai=n\nUser-agent: another\nDisallow: /", "/a", true),
             ("User-agent: *\nDisallow: /ツ", "/%E3%83%84", false),
             ("User-agent: *\nDisallow: /%7ejoe", "/~joe", false),
             ("User-agent: *\nDisallow: /a%2fb", "/a/b", true),

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use url::Url;
 
+use crate::literals;
+
 /// Where a rule comes from. The rules of one source compete with each other, and the results of all sources add up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Source {
@@ -29,8 +31,9 @@ pub struct UsageRules(Vec<Rule>);
 
 impl UsageRules {
     fn push(&mut self, source: Source, pattern: &str, usage: Usage) {
-        let matcher =
-            Robots::parse(format!("user-agent:*\ndisallow:{pattern}").as_bytes(), robotxt::ANY_AGENT);
+        let mut text = b"user-agent:*\ndisallow:".to_vec();
+        literals::push_pattern(&mut text, pattern.as_bytes());
+        let matcher = Robots::parse(&text, robotxt::ANY_AGENT);
         self.0.push(Rule { source, pattern: pattern.to_owned(), usage, matcher });
     }
 
@@ -65,6 +68,7 @@ impl UsageRules {
 
     /// In robots.txt the longest patterns that match count, and in tdmrep.json the first.
     pub fn of(&self, url: &Url) -> Usage {
+        let url = &*literals::in_url(url);
         let matching = |source| {
             self.0.iter().filter(move |rule| rule.source == source && !rule.matcher.is_url_allowed(url))
         };

@@ -76,10 +76,3 @@ def test_two_clusters_with_one_job_name_keep_each_others_rows():
         ask(node, "job", "submit", "--name", "a", "--rules", rules, "--sink", database.url, *LOCAL, *QUICK, "--wait")
     ask(nodes[0], "job", "refresh", "a", "--wait")
     assert sorted(database.table()) == [0, 1]
-
-
-def test_a_column_of_the_owner_is_not_taken_for_a_new_field():
-    database, site, spider = started()
-    database.sql("ALTER TABLE items_product ADD stock integer")
-    spider.set_rules(site.url(), {**HITS, "fields": {**FIELDS, "stock": FIELDS["price"]}})
-    contains(spider.start("--refresh").finish(1).stderr, "`stock`", "integer")

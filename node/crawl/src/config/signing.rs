@@ -118,7 +118,12 @@ impl Signer {
         } else {
             (r#""signature-agent""#, "")
         };
-        let covered = [(r#""@authority""#, authority(url)), (component, &agent)];
+        // The server checks the name that it is asked for.
+        let mut asked = url.clone();
+        if let Some(host) = headers.get(http::header::HOST) {
+            asked = format!("{}://{}", url.scheme(), host.to_str()?).parse().context("the Host header is invalid")?;
+        }
+        let covered = [(r#""@authority""#, authority(&asked)), (component, &agent)];
         let [input, signature] = self.signature(&covered, now, LIFETIME_SECONDS, "web-bot-auth")?;
 
         // Archives leave out the values of sensitive headers.

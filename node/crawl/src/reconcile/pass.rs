@@ -99,7 +99,7 @@ pub(super) async fn run(
     }
     let mut shortfalls = review.into_shortfalls();
     if let Some(tables) = &own.tables {
-        Box::pin(tables.heal(own, pass.head.round, began_ms, is_idle, &mut shortfalls)).await?;
+        Box::pin(tables.heal(own, began_ms, is_idle, &mut shortfalls)).await?;
     }
     scanner.conclude(shortfalls, &baseline).await
 }

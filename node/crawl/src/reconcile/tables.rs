@@ -31,7 +31,6 @@ impl Tables {
     pub(super) async fn heal(
         &self,
         own: &Reconciler,
-        round: u64,
         began_ms: u64,
         is_idle: bool,
         account: &mut Account,
@@ -52,18 +51,15 @@ impl Tables {
             Err(error) => Err(error),
         };
         let all = healed.unwrap_or_else(|error| {
-            // In the first round, the table gets every item anyway.
-            if round > 0 || self.outputs.has_new_table {
-                account.add(
-                    1,
-                    Kind::TableUnchecked
-                        .at("", &format!("the database could not be compared with the items: {error:#}")),
-                );
-            }
+            let cause = format!("the database could not be compared with the items: {error:#}");
+            account.add(1, Kind::TableUnchecked.at("", &cause));
             Vec::new()
         });
 
-        for Repairs { table, written, deleted, remaining, cause, unknown } in all {
+        for Repairs { table, written, deleted, remaining, cause, unknown, notes } in all {
+            for note in notes {
+                reporter.warn("sinks", format!("{table} {note}"));
+            }
             if written + deleted > 0 {
                 let mut text = format!("repaired {table}: {written} rows written, {deleted} deleted");
                 if !is_whole {
@@ -77,7 +73,7 @@ impl Tables {
                 } else {
                     "records that were lost with a node"
                 };
-                reporter.warn("sinks", format!("{table} has {unknown} rows without a current item; they stay, because they may be from {origin}"));
+                reporter.warn("sinks", format!("{table} has {unknown} rows without a current item; they stay, because they may be from {origin}; delete them if they are outdated"));
             }
             if remaining > 0 {
                 account.add(

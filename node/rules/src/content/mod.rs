@@ -2,6 +2,7 @@
 
 mod filter;
 mod formula;
+pub(crate) mod grid;
 mod line_numbers;
 pub(crate) mod main;
 mod markdown;

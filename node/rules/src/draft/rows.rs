@@ -6,10 +6,10 @@ use super::{
     outline::{Rule, quote, split_css},
     trial::with_root,
 };
-use crate::{Page, content::tag, html::attribute};
+use crate::{Page, content::{grid, tag}};
 
 fn span(cell: Element<'_>) -> usize {
-    attribute(cell.value(), "rowspan").and_then(|rows| rows.trim().parse().ok()).unwrap_or(1)
+    grid::span(cell.value(), "rowspan")
 }
 
 /// Leaves out the header rows. If the first columns span rows, it counts the cells from the end of each row, and takes those

@@ -37,12 +37,14 @@ pub struct Repairs {
     pub written: u64,
     /// Those without an item.
     pub deleted: u64,
-    /// Those that the database refuses to change.
+    /// Those that still differ when they are read back.
     pub remaining: u64,
-    /// Its reason for one of them.
+    /// The reason for one of them.
     pub cause: String,
     /// The rows without an item that are not known to be ours.
     pub unknown: u64,
+    /// Warnings, each to follow the name of the table.
+    pub notes: Vec<String>,
 }
 
 /// The sinks of a job that have tables of current items.

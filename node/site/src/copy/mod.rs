@@ -150,7 +150,9 @@ pub fn update(
 }
 
 fn entry_in_contents(body: &Body, path: &str) -> String {
-    format!("- [{}]({})\n", markdown::escape(body.title.as_deref().unwrap_or(path)), names::link(LLMS, path))
+    // The format's reference parser ends a link's text at any `]`, also an escaped one.
+    let title = body.title.as_deref().unwrap_or(path).replace('[', "(").replace(']', ")");
+    format!("- [{}]({})\n", markdown::escape(&title), names::link(LLMS, path))
 }
 
 type Chosen<'a> = (Vec<(&'a Entry, &'a Body)>, HashMap<&'a str, &'a str>);

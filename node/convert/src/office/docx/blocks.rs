@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::{
     Writer, escape,
     numbering::Item,
-    xml::{Node, attribute, content, find, name, number},
+    xml::{Node, attribute, content, find, is_on, name, number},
 };
 
 /// Word allows 63 columns.
@@ -91,7 +91,9 @@ impl Writer<'_> {
         }
         let item = self.numbering.count(node);
         let label = item.as_ref().map_or("", |item| item.label.trim());
-        if text.trim().is_empty() && label.is_empty() {
+        // A label has the format of its paragraph's mark. Word hides empty paragraphs to advance a counter.
+        let mark = self.styles.chain(node).find_map(|it| find(it, "pPr/rPr/vanish").or_else(|| find(it, "rPr/vanish")));
+        if text.trim().is_empty() && (label.is_empty() || mark.is_some_and(is_on)) {
             return;
         }
 

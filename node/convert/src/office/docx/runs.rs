@@ -26,7 +26,19 @@ fn link_of(instruction: &str) -> Option<&str> {
     instruction.trim_start().strip_prefix("HYPERLINK")?.split('"').map(str::trim).find(|it| !it.is_empty())
 }
 
+/// Whether a field shows a number of a list. Word does not store its result.
+fn is_label(instruction: &str) -> bool {
+    let name = instruction.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
+    name == "LISTNUM" || name.starts_with("AUTONUM")
+}
+
 impl Writer<'_> {
+    fn end_field(&mut self, instruction: &str, has_result: bool) {
+        if !has_result && is_label(instruction) {
+            self.missing.insert("labels in LISTNUM or AUTONUM fields (later labels may be too low)");
+        }
+    }
+
     pub(super) fn inline(&mut self, paragraph: Node<'_>) -> String {
         let mut spans = Vec::new();
         self.collect(paragraph, None, &mut spans);
@@ -63,7 +75,11 @@ impl Writer<'_> {
                     let url = target.map(|it| format!("{}{anchor}", it.target));
                     self.collect(node, url.as_deref(), spans);
                 }
-                "fldSimple" => self.collect(node, attribute(node, "instr").and_then(link_of).or(link), spans),
+                "fldSimple" => {
+                    let instruction = attribute(node, "instr").unwrap_or_default();
+                    self.collect(node, link_of(instruction).or(link), spans);
+                    self.end_field(instruction, find(node, "r/t").is_some());
+                }
                 "oMath" | "oMathPara" => _ = self.missing.insert("equations"),
                 _ => self.collect(node, link, spans),
             }
@@ -112,7 +128,10 @@ impl Writer<'_> {
                 self.fields.push(Field::default());
                 return escape(control(node).unwrap_or_default());
             }
-            (Some("end"), _) => _ = self.fields.pop(),
+            (Some("end"), _) => {
+                let field = self.fields.pop().unwrap_or_default();
+                self.end_field(&field.instruction, field.is_in_result);
+            }
             // The result of a field within an instruction is a part of that instruction.
             (Some("separate"), [outer @ .., field]) => {
                 field.is_in_result = outer.last().is_none_or(|it| it.is_in_result)

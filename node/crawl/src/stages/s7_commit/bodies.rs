@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_sink::record::{StoredFile, UrlOutcome};
-use http::header::CONTENT_DISPOSITION;
 use url::Url;
 
+use super::disposition;
 use crate::{config::Preset, stages::Draft};
 
 /// The file of a whole and successful response, if the preset wants it.
@@ -21,8 +21,7 @@ pub(crate) fn keep(preset: &Preset, url: &Url, response: &Fetched, draft: &mut D
         return None;
     }
 
-    let disposition =
-        response.headers.get(CONTENT_DISPOSITION).map(|it| String::from_utf8_lossy(it.as_bytes()));
+    let disposition = disposition::of(&response.headers);
     let named = StoredFile::extension_named(url, disposition.as_deref());
     let extension = match page.content_type.as_deref() {
         Some("application/xhtml+xml") => Some("xhtml".to_owned()),
@@ -61,20 +60,6 @@ pub(crate) fn keep(preset: &Preset, url: &Url, response: &Fetched, draft: &mut D
         None => StoredFile::new(extension, response.body.clone()),
     };
     draft.optional.file = Some(file.path.clone());
-    draft.optional.file_name = disposition.as_deref().and_then(file_name);
+    draft.optional.file_name = disposition.as_deref().and_then(disposition::file_name);
     Some(file)
-}
-
-/// The name in a `Content-Disposition` header (RFC 6266).
-fn file_name(header: &str) -> Option<String> {
-    let value = |name: &str| {
-        let rest = header[header.to_ascii_lowercase().find(name)? + name.len()..].trim_start();
-        match rest.strip_prefix('"') {
-            Some(quoted) => quoted.split('"').next(),
-            None => rest.split(';').next(),
-        }
-    };
-    let encoded = value("filename*=").and_then(|value| value.splitn(3, '\'').nth(2));
-    let decoded = encoded.and_then(|text| percent_encoding::percent_decode_str(text).decode_utf8().ok());
-    decoded.as_deref().or(value("filename=")).filter(|name| !name.is_empty()).map(str::to_owned)
 }

@@ -10,7 +10,6 @@ use dolomedes_options::redact;
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Download, Planned, Request};
 use dolomedes_sink::record::{SkipReason, StoredFile};
-use http::header::CONTENT_DISPOSITION;
 use lru::LruCache;
 use url::Url;
 
@@ -212,8 +211,8 @@ fn file_of(
         _ if draft.page.truncated => "it is incomplete or larger than --max-body",
         Some(response) if response.status.is_success() => {
             let media_type = draft.page.content_type.as_deref();
-            let disposition = response.headers.get(CONTENT_DISPOSITION).and_then(|it| it.to_str().ok());
-            let named = StoredFile::extension_named(&plan.work.url, disposition);
+            let disposition = super::disposition::of(&response.headers);
+            let named = StoredFile::extension_named(&plan.work.url, disposition.as_deref());
             let named = named.or_else(|| StoredFile::extension_named(link?, None));
             if !is_page_instead(named.as_deref(), &response.body) {
                 let extension = StoredFile::extension(media_type, named);

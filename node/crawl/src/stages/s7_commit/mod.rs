@@ -5,6 +5,7 @@
 pub(crate) mod bodies;
 mod completions;
 pub(crate) mod deliver;
+mod disposition;
 pub(crate) mod downloads;
 mod finished;
 pub(crate) mod finisher;

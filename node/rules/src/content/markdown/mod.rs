@@ -1,6 +1,5 @@
 //! Converts a view to GitHub Flavored Markdown. It recurses, which the depth limit of the tree allows.
 
-mod table;
 mod writer;
 
 use std::rc::Rc;
@@ -8,8 +7,8 @@ use std::rc::Rc;
 use ego_tree::iter::Edge;
 use scraper::Node;
 
-use self::table::Grid;
 use self::writer::{Break, Place, Writer, longest_run};
+use super::grid::Grid;
 use super::view::{Ref, View};
 use super::{Gap, formula, marks, markup, tag};
 use crate::budget::MAX_OUTPUT;
@@ -262,7 +261,7 @@ impl<'a> Converter<'a, '_> {
     }
 
     fn table(&mut self, node: Ref<'a>) {
-        let Some(grid) = Grid::of(self.view, node, self.slots, &self.document.work) else {
+        let Some(grid) = Grid::of_data(self.view, node, self.slots, &self.document.work) else {
             if self.document.work.check().is_err() {
                 self.document.note(TOO_SLOW);
             }
@@ -286,7 +285,7 @@ impl<'a> Converter<'a, '_> {
         }
         let mut lines: Vec<String> =
             grid.rows.iter().map(|row| self.row(row, grid.width, &mut cells)).collect();
-        if !grid.has_header {
+        if !grid.has_header() {
             lines.insert(0, "|  ".repeat(grid.width) + "|");
         }
         lines.insert(1, "| - ".repeat(grid.width) + "|");

@@ -11,6 +11,13 @@ use crate::sink::table::{Cell, Schema};
 
 /// SQLite keeps this comment with the definition of a table, which marks it as ours.
 const MARK: &str = "/* Dolomedes replaces the rows of this table. */";
+/// Up to here, a float can hold every integer.
+const MAX_EXACT: f64 = (1_u64 << 53) as f64;
+
+fn definition(database: &Connection, name: &str) -> rusqlite::Result<Option<String>> {
+    const QUERY: &str = "SELECT sql FROM sqlite_schema WHERE name = ? COLLATE NOCASE";
+    database.query_row(QUERY, [name], |row| row.get(0)).optional()
+}
 
 fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
@@ -26,6 +33,13 @@ impl Export<'_> {
         database.execute_batch("PRAGMA foreign_keys = OFF")?;
         let transaction = database.transaction()?;
         let mut names = std::collections::HashSet::new();
+        // A rule that has found nothing must not show the rows of an earlier save. Other tables may be another crawl's.
+        for rule in self.rules.into_iter().flat_map(|rules| rules.rules.item_types().into_keys()) {
+            let is_wanted = self.rule.is_none_or(|wanted| wanted == rule);
+            if is_wanted && definition(&transaction, &rule)?.is_some_and(|it| it.contains(MARK)) {
+                transaction.execute_batch(&format!("DELETE FROM {}", quote(&rule)))?;
+            }
+        }
         for (rule, schema) in all {
             ensure!(
                 names.insert(rule.to_ascii_lowercase()),
@@ -43,6 +57,7 @@ impl Export<'_> {
                     let values = cells.iter().map(|cell| match cell {
                         Cell::Bool(value) => ValueRef::Integer((*value).into()),
                         Cell::Integer(value) => ValueRef::Integer(*value),
+                        Cell::Number(value) if value.fract() == 0.0 && value.abs() <= MAX_EXACT => ValueRef::Integer(*value as i64),
                         Cell::Number(value) => ValueRef::Real(*value),
                         Cell::Text(range) => table.text(range).into(),
                         Cell::Null | Cell::Time(_) | Cell::List(_) => ValueRef::Null,
@@ -59,11 +74,8 @@ impl Export<'_> {
 /// Makes an empty table with all the columns. They have no declared type, which would turn the text `007` into a number once a
 /// field's type changes.
 fn prepare(database: &Connection, name: &str, schema: &Schema, columns: &str) -> anyhow::Result<()> {
-    const DEFINITION: &str = "SELECT sql FROM sqlite_schema WHERE name = ? COLLATE NOCASE";
     let table = quote(name);
-    let Some(definition) =
-        database.query_row(DEFINITION, [name], |row| row.get::<_, String>(0)).optional()?
-    else {
+    let Some(definition) = definition(database, name)? else {
         return Ok(database.execute_batch(&format!("CREATE TABLE {table} ({MARK} {columns})"))?);
     };
     ensure!(

@@ -47,6 +47,9 @@ pub(crate) struct State {
     pub omits_pages: bool,
     #[prost(bool, tag = "8")]
     pub omits_items: bool,
+    /// Whether PostgreSQL has accepted page records, so that it has lost them if it has none.
+    #[prost(bool, tag = "9")]
+    pub has_pages: bool,
 }
 
 /// A file that a sink appends a table to, as of the committed offset.

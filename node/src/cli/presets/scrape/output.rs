@@ -146,6 +146,12 @@ impl Output {
                         Ok(table) => table,
                         Err(cause) => return Ok(Err(anyhow!(cause))),
                     };
+                if table.hidden_rows > 0 {
+                    eprintln!(
+                        "warning: the page hides {} rows of table {number}, so they are left out; --rules reads them",
+                        table.hidden_rows
+                    );
+                }
                 for mut row in table.rows {
                     row.resize(table.columns.len(), String::new());
                     self.rows.push(

@@ -39,9 +39,16 @@ use crate::sink::{
     table::{Schema, Table},
 };
 
-/// Error codes that blame a row's values: failed parses and conversions (6 to 72, 349), an oversized string (131),
-/// division by zero (153), `throwIf` (395) and a violated constraint (469).
-const BAD_ROW: [i32; 14] = [6, 26, 27, 32, 38, 41, 69, 70, 72, 131, 153, 349, 395, 469];
+/// Error codes that blame a row's values.
+#[rustfmt::skip]
+const BAD_ROW: [i32; 28] = [
+    // Text that cannot be parsed as a number, date, UUID, address, boolean, array or map.
+    6, 25, 26, 27, 32, 38, 41, 72, 117, 130, 376, 441, 467, 563, 632, 675, 676,
+    // A value that does not fit its type: out of range, too long, null, or no element of the enum.
+    69, 70, 128, 131, 321, 349, 407, 691,
+    // Division by zero, `throwIf` and a violated constraint.
+    153, 395, 469,
+];
 /// How often, and at what interval, a new connection looks whether an earlier insert has ended.
 const SETTLE_ATTEMPTS: usize = 20;
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);

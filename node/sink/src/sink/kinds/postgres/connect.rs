@@ -1,9 +1,10 @@
 //! Connects to the first host of a [`Server`] that can be written to.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::TcpStream,
@@ -12,7 +13,7 @@ use tokio_postgres::{Client, Config, NoTls, config::SslMode};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    server::{PASSWORD, Security, Server},
+    server::{Liveness, PASSWORD, Security, Server},
     tls,
 };
 use crate::sink::pipeline::destination::Unreachable;
@@ -24,6 +25,27 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 pub(super) struct Connection {
     pub client: Client,
     _task: AbortOnDropHandle<Result<(), tokio_postgres::Error>>,
+}
+
+impl Liveness {
+    fn apply(self, socket: &SockRef<'_>) -> std::io::Result<()> {
+        socket.set_tcp_user_timeout(Some(Duration::from_millis(self.timeout_ms.into())))?;
+        if !self.has_keepalives {
+            return Ok(());
+        }
+
+        let mut keepalive = TcpKeepalive::new();
+        if self.idle_seconds > 0 {
+            keepalive = keepalive.with_time(Duration::from_secs(self.idle_seconds.into()));
+        }
+        if self.interval_seconds > 0 {
+            keepalive = keepalive.with_interval(Duration::from_secs(self.interval_seconds.into()));
+        }
+        if self.probes > 0 {
+            keepalive = keepalive.with_retries(self.probes);
+        }
+        socket.set_tcp_keepalive(&keepalive)
+    }
 }
 
 impl Server {
@@ -68,12 +90,11 @@ impl Server {
                 )
                 .await;
         }
-        let mut socket = TcpStream::connect((host, port)).await.context(Unreachable)?;
-        socket.set_nodelay(true)?;
         if self.security == Security::Plain {
-            return self.log_in(socket, password).await;
+            return self.log_in(self.dial(host, port).await?, password).await;
         }
 
+        let mut socket = self.dial(host, port).await?;
         socket.write_all(&SSL_REQUEST).await.context(Unreachable)?;
         if socket.read_u8().await.context(Unreachable)? != b'S' {
             ensure!(
@@ -83,14 +104,27 @@ impl Server {
             return self.log_in(socket, password).await;
         }
         let connector = tokio_rustls::TlsConnector::from(Arc::new(tls::config(self, ca)?));
-        let secured = connector.connect(ServerName::try_from(host.to_owned())?, socket).await;
-        self.log_in(
-            secured.context(
-                "TLS failed; pass --ca-file, or add `?sslmode=prefer`, which does not check the server",
-            )?,
-            password,
-        )
-        .await
+        let error = match connector.connect(ServerName::try_from(host.to_owned())?, socket).await {
+            Ok(secured) => match self.log_in(secured, password).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => error,
+            },
+            Err(error) => anyhow!(error)
+                .context("TLS failed; pass --ca-file, or add `?sslmode=prefer`, which does not check the server"),
+        };
+        if self.security == Security::Verified {
+            return Err(error);
+        }
+
+        // The server may admit us only without TLS. If it does not, its first refusal says more.
+        self.log_in(self.dial(host, port).await?, password).await.or(Err(error))
+    }
+
+    async fn dial(&self, host: &str, port: u16) -> anyhow::Result<TcpStream> {
+        let stream = TcpStream::connect((host, port)).await.context(Unreachable)?;
+        stream.set_nodelay(true)?;
+        self.liveness.apply(&SockRef::from(&stream)).context("a `keepalives` parameter or `tcp_user_timeout` is too large")?;
+        Ok(stream)
     }
 
     fn password_for(&self, host: &str, port: u16) -> anyhow::Result<String> {

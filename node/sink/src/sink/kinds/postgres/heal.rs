@@ -1,7 +1,7 @@
 //! Makes a job's rows equal to its items. Sums of digests show which ranges of ids differ, and only those are compared by row.
 //!
-//! Standalone crawls all have one job name, and a name can be used again. So a row is known to be ours only if it was fetched
-//! after we began, and after any other crawl has last written. Other rows are changed only as a delivery would change them.
+//! A row that we cannot [prove](super::proof) to be ours is changed only as a delivery would change it. Every repair is read back,
+//! because a trigger or a policy can undo it without an error.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -11,8 +11,10 @@ use tokio_postgres::types::Type;
 
 use super::{
     BATCH_TIMEOUT, digest,
-    session::{Rejected, Removal, Session, Write, job_mark},
-    sql::{Load, quoted, replaces},
+    proof::Proof,
+    rows::{Rejected, Removal, Write},
+    session::Session,
+    sql::{FIELD_COMMENT, Load, quoted, replaces},
 };
 use crate::sink::{
     heal::Position,
@@ -25,6 +27,8 @@ const RANGE_CHARS: usize = 3;
 /// The rows whose digests are in memory at a time.
 const MAX_ROWS: i64 = 500_000;
 const DELETED_AT_ONCE: usize = 10_000;
+const UNDONE: &str = "a trigger or a policy changes or discards what is written";
+const UNPROVEN: &str = "it has later versions of some, which may be another crawl's; delete these rows, or give each crawl its own `?prefix=`";
 
 /// By range, the number of rows and the sum of their digests.
 type Sums = HashMap<String, (i64, i128)>;
@@ -34,6 +38,7 @@ type Sums = HashMap<String, (i64, i128)>;
 struct Expected {
     sums: Sums,
     columns: BTreeSet<String>,
+    avoided: BTreeSet<(String, String)>,
 }
 
 fn range_of(id: &str) -> &str {
@@ -67,6 +72,7 @@ pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<
                 *sum += i128::from(digest);
             }
             expected.columns.extend(load.columns);
+            expected.avoided.extend(load.avoided);
         }
     }
 
@@ -78,8 +84,13 @@ pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<
             continue;
         }
         let digest = digest::expression(&existing, &expected.columns);
-        let mut comparison =
-            Comparison { session, truth, rule, digest, repairs: Repairs { table, ..Repairs::default() } };
+        let mut repairs = Repairs { table, ..Repairs::default() };
+        for (owners, ours) in &expected.avoided {
+            repairs.notes.push(format!(
+                "has a column `{owners}` that Dolomedes has not filled, so the field is in `{ours}`; rename one of them, or hand the column over with the comment '{FIELD_COMMENT}'"
+            ));
+        }
+        let mut comparison = Comparison { session, truth, rule, digest, repairs };
         // While the table is right, another crawl's rows can be told from our later ones.
         in_time(comparison.begin()).await?;
         in_time(session.client().batch_execute("COMMIT")).await?;
@@ -192,90 +203,58 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    fn proof(&self) -> Proof<'_> {
+        Proof { session: self.session, truth: self.truth, rule: &self.rule, table: &self.repairs.table }
+    }
+
     /// Starts a transaction, and returns the condition on `_fetched_at` under which a row is ours.
     async fn begin(&self) -> anyhow::Result<String> {
-        let stream = self.truth.stream;
-        self.session.begin(&stream.job).await?;
-        let since_ms = self.truth.items.began_ms.max(self.last_foreign_ms().await?.saturating_add(1));
-        Ok(format!("_fetched_at BETWEEN {} AND {}", time(since_ms), time(self.truth.settled_ms)))
+        self.session.begin(&self.truth.stream.job).await?;
+        Ok(self.proof().condition().await?)
     }
 
-    /// The latest time that a row of another crawl can have. Each other stream's entry in `filled` remembers it, as
-    /// `RULE@SEQUENCE@TIME`, until that stream writes again.
-    async fn last_foreign_ms(&self) -> anyhow::Result<u64> {
-        let (client, offsets) = (self.session.client(), &self.session.names.offsets);
-        let others = format!(
-            "SELECT stream, sequence, filled FROM {offsets} WHERE stream <> $1 AND $2 = ANY (filled) FOR UPDATE"
-        );
-        let mut latest = 0;
-        for row in client
-            .query_typed(&others, &[(&self.truth.stream.id, Type::INT8), (&self.rule, Type::TEXT)])
-            .await?
-        {
-            let mut filled: Vec<String> = row.try_get(2)?;
-            let own = job_mark(self.truth.stream);
-            let is_namesake =
-                |job: &String| *job != own && job.starts_with(&format!("#{}#", self.truth.stream.job));
-            // A stream of an earlier release does not name its job.
-            if !filled.iter().find(|entry| entry.starts_with('#')).is_none_or(is_namesake) {
-                continue;
-            }
-            let mark = format!("{}@{}@", self.rule, row.try_get::<_, i64>(1)?);
-            if let Some(known) = filled.iter().find_map(|entry| entry.strip_prefix(&mark)?.parse().ok()) {
-                latest = latest.max(known);
-                continue;
-            }
-
-            let newest = format!(
-                "SELECT coalesce(ceil(extract(epoch FROM max(_fetched_at)) * 1000)::bigint, 0) FROM {}",
-                self.repairs.table
-            );
-            let newest =
-                client.query_typed_one(&newest, &[]).await?.try_get::<_, i64>(0)?.max(0).cast_unsigned();
-            filled.retain(|entry| !entry.starts_with(&format!("{}@", self.rule)));
-            filled.push(format!("{mark}{newest}"));
-            let update = format!("UPDATE {offsets} SET filled = $2 WHERE stream = $1");
-            client
-                .execute_typed(
-                    &update,
-                    &[(&row.try_get::<_, i64>(0)?, Type::INT8), (&filled, Type::TEXT_ARRAY)],
-                )
-                .await?;
-            latest = latest.max(newest);
-        }
-        Ok(latest)
-    }
-
-    /// Returns how many rows were changed.
-    async fn commit(&mut self, write: Write<'_>, rows: usize) -> anyhow::Result<u64> {
+    /// Ends the transaction with a write. Returns the rows that it has counted, and those that were refused.
+    async fn commit(&self, write: Write<'_>, rows: usize) -> anyhow::Result<(u64, Rejected)> {
         let mut rejected = Rejected::new();
-        let changed = self.session.write_rows(write, (0..rows).collect(), &mut rejected).await?;
+        let counted = self.session.write_rows(write, (0..rows).collect(), &mut rejected).await?;
         self.session.client().batch_execute("COMMIT").await?;
-        self.repairs.remaining += rejected.len() as u64;
-        if let Some((_, cause)) = rejected.pop() {
-            self.repairs.cause = cause;
+        Ok((counted, rejected))
+    }
+
+    /// Counts rows with a statement that changes nothing. One that the server refuses counts too.
+    async fn read_back(&self, query: Write<'_>, rows: usize) -> anyhow::Result<u64> {
+        self.session.begin(&self.truth.stream.job).await?;
+        let (counted, refused) = self.commit(query, rows).await?;
+        Ok(counted + refused.len() as u64)
+    }
+
+    fn remain(&mut self, rows: u64, mut refused: Rejected, otherwise: &str) {
+        if rows > 0 {
+            self.repairs.remaining += rows;
+            self.repairs.cause = refused.pop().map_or_else(|| otherwise.to_owned(), |(_, cause)| cause);
         }
-        Ok(changed)
     }
 
     async fn delete(&mut self, lines: &[Vec<u8>]) -> anyhow::Result<()> {
         let removals =
             &lines.iter().map(|line| serde_json::from_slice(line)).collect::<Result<Vec<_>, _>>()?;
+        let (table, job) = (&self.repairs.table, &self.truth.stream.job);
         let is_ours = self.begin().await?;
-        let statement = &format!(
-            "DELETE FROM {} t USING (SELECT id, version AS _version, fetched_at AS _fetched_at \
+        let wanted = format!(
+            "(SELECT id, version AS _version, fetched_at AS _fetched_at \
              FROM json_to_recordset($2::json) AS line (id text, version bigint, fetched_at timestamptz)) s \
              WHERE (t._id, t._job) = (s.id, $1) AND (t.{is_ours} OR {})",
-            self.repairs.table,
             replaces("s", "t")
         );
-        let refused = self.repairs.remaining;
-        let deleted = self
-            .commit(Write::Delete { statement, job: &self.truth.stream.job, removals }, lines.len())
-            .await?;
+
+        let statement = &format!("DELETE FROM {table} t USING {wanted}");
+        let (deleted, refused) = self.commit(Write::Delete { statement, job, removals }, lines.len()).await?;
+        let statement = &format!("SELECT FROM {table} t, {wanted}");
+        let left = self.read_back(Write::Delete { statement, job, removals }, lines.len()).await?;
+
         self.repairs.deleted += deleted;
-        self.repairs.unknown +=
-            (lines.len() as u64).saturating_sub(deleted + self.repairs.remaining - refused);
+        self.repairs.unknown += (lines.len() as u64).saturating_sub(deleted + left);
+        self.remain(left, refused, UNDONE);
         Ok(())
     }
 
@@ -287,36 +266,37 @@ impl Comparison<'_> {
         {
             same.push(format!("t.{0}::text IS NOT DISTINCT FROM s.{0}::text", quoted(name)));
         }
-        let is_ours = self.begin().await?;
+        let same = same.join(" AND ");
         let Load { stage, table: name, overwrite, .. } = &load;
-        let (gone, offsets) = (&self.session.names.gone, &self.session.names.offsets);
-        let is_newer = format!("NOT (t.{is_ours} OR {})", replaces("s", "t"));
-        let after = format!(
-            "DELETE FROM {stage} WHERE _fetched_at > {}; \
-             DELETE FROM {stage} s USING {name} t WHERE (t._id, t._job) = (s._id, s._job) AND ({is_newer} OR {}); \
-             DELETE FROM {stage} s USING {gone} t WHERE (t._id, t._job) = (s._id, s._job) AND {is_newer}; {overwrite}",
-            time(self.truth.delivered_ms),
-            same.join(" AND ")
-        );
+        let of_row = "(t._id, t._job) = (s._id, s._job)";
+        let rows = table.sources.len();
+        let with = |after| Load { after, ..load.clone() };
 
-        // Other crawls must learn that these rows are not theirs, so their mark for this stream goes.
-        let claim = format!(
-            "INSERT INTO {offsets} AS o VALUES ($1, 0, '[]', ARRAY[$2, $3]) ON CONFLICT (stream) DO UPDATE \
-             SET filled = ARRAY(SELECT it FROM unnest(o.filled) it WHERE split_part(it, '@', 1) <> $2) || $2"
+        // Lines that are still on their way, or that the comparison has not seen, are left to the delivery.
+        let is_ahead = format!("t._fetched_at > {} AND NOT {}", time(self.truth.settled_ms), replaces("s", "t"));
+        let keep_wrong = format!(
+            "DELETE FROM {stage} WHERE _fetched_at > {}; \
+             DELETE FROM {stage} s USING {name} t WHERE {of_row} AND ({is_ahead} OR {same}); \
+             DELETE FROM {stage} s USING {} t WHERE {of_row} AND {is_ahead};",
+            time(self.truth.delivered_ms),
+            self.session.names.gone
         );
-        self.session
-            .client()
-            .execute_typed(
-                &claim,
-                &[
-                    (&self.truth.stream.id, Type::INT8),
-                    (&self.rule, Type::TEXT),
-                    (&job_mark(self.truth.stream), Type::TEXT),
-                ],
-            )
-            .await?;
-        self.repairs.written +=
-            self.commit(Write::Load(&Load { after, ..load }, table), table.sources.len()).await?;
+        let is_ours = self.begin().await?;
+        let drop_unproven =
+            format!("DELETE FROM {stage} s USING {name} t WHERE {of_row} AND NOT (t.{is_ours} OR {});", replaces("s", "t"));
+
+        self.proof().claim().await?;
+        let repair = with(format!(
+            "{keep_wrong} {drop_unproven} {overwrite} SELECT FROM {stage} s, {name} t WHERE {of_row} AND {same};"
+        ));
+        let (written, refused) = self.commit(Write::Load(&repair, table), rows).await?;
+        self.repairs.written += written;
+
+        let wrong = with(format!("{keep_wrong} SELECT FROM {stage};"));
+        let left = self.read_back(Write::Load(&wrong, table), rows).await?;
+        let unproven = with(format!("{keep_wrong} {drop_unproven}"));
+        let is_unproven = left > 0 && self.read_back(Write::Load(&unproven, table), rows).await? > 0;
+        self.remain(left, refused, if is_unproven { UNPROVEN } else { UNDONE });
         Ok(())
     }
 }

@@ -1,11 +1,14 @@
 //! `--sink postgres://…`: one table of current items for each rule, and one of page records. A batch is committed together with
 //! its offset, so a repeated one is recognized.
 
+mod claims;
 mod connect;
 mod copy;
 mod digest;
 mod heal;
+mod proof;
 mod retention;
+mod rows;
 mod server;
 mod session;
 mod sql;
@@ -19,7 +22,7 @@ use async_trait::async_trait;
 
 use self::{
     server::{PASSWORD, Security, Server},
-    session::Session,
+    session::{Past, Session},
 };
 use super::Kind;
 use crate::sink::{
@@ -140,7 +143,7 @@ struct Postgres {
 
 #[async_trait]
 impl Destination for Postgres {
-    async fn write(&mut self, batch: &Batch, _: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
+    async fn write(&mut self, batch: &Batch, offset: &mut Offset) -> anyhow::Result<Vec<Rejection>> {
         let write = async {
             // The server may have closed it between two rounds.
             let open = self.session.take().filter(|session| !session.is_closed());
@@ -149,7 +152,8 @@ impl Destination for Postgres {
                 None => Session::open(&self.server, &self.ca).await?,
             };
             let is_repeat = std::mem::replace(&mut self.attempted, *batch.range.end()) == *batch.range.end();
-            let rejected = session.write(batch, &self.stream, is_repeat).await?;
+            let rejected = session.write(batch, &self.stream, Past { is_repeat, has_pages: offset.state.has_pages }).await?;
+            offset.state.has_pages |= batch.tables.iter().any(|table| table.schema.rule.is_none());
             self.session = Some(session);
             Ok(rejected.into_iter().map(|(line, reason)| Rejection { line: line.into(), reason }).collect())
         };

@@ -14,23 +14,42 @@ const DEFAULT_SOCKETS: &str = "/var/run/postgresql";
 const MAX_HOSTS: usize = 16;
 /// For all hosts together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
-/// Parameters for what the sink does anyway: it finds dead connections by its own timeouts, and the server converts its UTF-8.
-const SATISFIED: [&str; 7] = [
-    "keepalives",
-    "keepalives_idle",
-    "keepalives_interval",
-    "keepalives_count",
-    "tcp_user_timeout",
-    "client_encoding",
-    "fallback_application_name",
-];
+/// Parameters for what the sink does anyway. The server converts its UTF-8.
+const SATISFIED: [&str; 2] = ["client_encoding", "fallback_application_name"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Security {
     Plain,
-    /// TLS without a check of the certificate, if the server has it.
+    /// TLS without a check of the certificate, if the server admits us with it.
     Preferred,
     Verified,
+}
+
+/// How a server that has vanished is noticed. 0 leaves a value to the system, as in libpq.
+#[derive(Clone, Copy)]
+pub(super) struct Liveness {
+    pub has_keepalives: bool,
+    pub idle_seconds: u32,
+    pub interval_seconds: u32,
+    pub probes: u32,
+    /// How long data may stay unacknowledged.
+    pub timeout_ms: u32,
+}
+
+impl Liveness {
+    fn parse(parameters: &mut Parameters) -> anyhow::Result<Self> {
+        let mut number = |key, default| match parameters.take(key) {
+            Some(text) => text.trim().parse::<u32>().ok().with_context(|| format!("`{key}` must be a whole number")),
+            None => Ok(default),
+        };
+        Ok(Self {
+            has_keepalives: number("keepalives", 1)? != 0,
+            idle_seconds: number("keepalives_idle", 15)?,
+            interval_seconds: number("keepalives_interval", 5)?,
+            probes: number("keepalives_count", 3)?,
+            timeout_ms: number("tcp_user_timeout", 30_000)?,
+        })
+    }
 }
 
 #[derive(Clone)]
@@ -45,6 +64,7 @@ pub(super) struct Server {
     pub prefix: String,
     /// For each host.
     pub timeout: Duration,
+    pub liveness: Liveness,
     pub options: Option<String>,
     pub application: String,
     pub password_file: Option<String>,
@@ -150,6 +170,7 @@ impl Server {
             timeout: seconds
                 .filter(|it| *it > 0)
                 .map_or(CONNECT_TIMEOUT / hosts.len() as u32, |it| Duration::from_secs(it.into())),
+            liveness: Liveness::parse(parameters)?,
             hosts,
             security: Security::Verified,
             user,

@@ -2,68 +2,48 @@
 //!
 //! Statements are unnamed, because a pooler may give each transaction another server.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::{Mutex, PoisonError},
+};
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use futures_util::SinkExt as _;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use tokio_postgres::{Client, Error, SimpleQueryMessage, types::Type};
+use tokio_postgres::{Client, Error, types::Type};
 
 use super::{
+    claims,
     connect::Connection,
-    copy,
+    proof::{job_mark, note_restore},
+    rows::{Rejected, Removal, Write},
     server::Server,
-    sql::{self, Existing, Load, Names},
+    sql::{self, Existing, Layout, Load, Names},
 };
 use crate::sink::{
     pipeline::batch::{Batch, Stream},
     table::{Cell, Schema, Table, slug},
 };
 
-/// The rows in one message, so that the server reads some while the next are encoded.
-const COPY_ROWS: usize = 512;
+const MAX_CACHED_LOADS: usize = 256;
 /// How long a node may lag behind a deletion.
 const TOMBSTONE_AGE: &str = "90 days";
-
-/// A line and the reason why it is rejected.
-pub(super) type Rejected = Vec<(String, String)>;
-
-/// What a deletion needs of a `gone` line.
-#[derive(Deserialize, Serialize)]
-pub(super) struct Removal<'a> {
-    pub id: &'a str,
-    #[serde(skip_serializing)]
-    rule: String,
-    fetched_at: &'a str,
-    version: Option<u64>,
-    #[serde(skip)]
-    line: &'a [u8],
-}
-
-/// Rows that one statement writes.
-pub(super) enum Write<'a> {
-    Load(&'a Load, &'a Table),
-    Delete { statement: &'a str, job: &'a str, removals: &'a [Removal<'a>] },
-}
 
 pub(super) struct Session {
     connection: Connection,
     pub names: Names,
+    /// Whether the owner has set a `statement_timeout`.
+    pub has_timeout: bool,
+    /// By schema. Finding out whose a column is may read the whole table.
+    loads: Mutex<HashMap<String, (Layout, Load)>>,
 }
 
-/// The server's message, if it blames a row: a bad value, a constraint, a value too large for an index, or a trigger's exception.
-fn blames_row(error: &Error) -> Option<&str> {
-    let error = error.as_db_error()?;
-    let code = error.code().code();
-    (code.starts_with("22") || code.starts_with("23") || matches!(code, "54000" | "P0001"))
-        .then(|| error.message())
-}
-
-/// The entry of `filled` that says which job a stream belongs to.
-pub(super) fn job_mark(stream: &Stream) -> String {
-    format!("#{}#{:x}", stream.job, stream.job_id)
+/// What the sink remembers of its earlier batches.
+#[derive(Clone, Copy)]
+pub(super) struct Past {
+    /// An earlier attempt may have committed this batch.
+    pub is_repeat: bool,
+    /// It has delivered page records.
+    pub has_pages: bool,
 }
 
 /// JSON that a database in any encoding can store.
@@ -97,7 +77,14 @@ fn newest(table: &Table) -> Vec<usize> {
 
 impl Session {
     pub(super) async fn open(server: &Server, ca: &[u8]) -> anyhow::Result<Self> {
-        let session = Self { connection: server.connect(ca).await?, names: Names::new(&server.prefix) };
+        let connection = server.connect(ca).await?;
+        let timeout = connection.client.query_typed_one("SHOW statement_timeout", &[]).await?;
+        let session = Self {
+            connection,
+            names: Names::new(&server.prefix),
+            has_timeout: timeout.try_get::<_, &str>(0)? != "0",
+            loads: Mutex::default(),
+        };
         for (table, columns) in session.names.own_tables() {
             // `IF NOT EXISTS` alone would need the right to create it.
             if session.columns(table).await?.is_empty() {
@@ -126,40 +113,10 @@ impl Session {
         rows.iter().map(|row| Ok((row.try_get(0)?, (row.try_get(1)?, row.try_get(2)?)))).collect()
     }
 
-    /// The columns that the owner has changed between text and a number or boolean. Their values came from a field of the present
-    /// type, which tells that from a field whose type has changed.
-    async fn retyped(&self, schema: &Schema, table: &str, existing: &Existing) -> Result<Vec<String>, Error> {
-        let in_json = |kind: &str| match kind {
-            "double precision" => "number",
-            "boolean" => "boolean",
-            _ if kind.ends_with("[]") => "array",
-            _ => "string",
-        };
-        let mut retyped = Vec::new();
-        for column in
-            schema.columns.iter().filter(|column| column.is_field() && existing.contains_key("_data"))
-        {
-            let wanted = in_json(&sql::type_of(column));
-            let differs = existing
-                .get(&column.name)
-                .is_some_and(|(kind, _)| sql::FIELD_TYPES.contains(&&**kind) && in_json(kind) != wanted);
-            if !differs || existing.contains_key(&(column.name.clone() + &column.type_suffix())) {
-                continue;
-            }
-            let sample = format!(
-                "SELECT _data::text FROM {table} WHERE {} IS NOT NULL LIMIT 1",
-                sql::quoted(&column.name)
-            );
-            let Some(row) = self.client().query_typed_opt(&sample, &[]).await? else { continue };
-            let data: Value = serde_json::from_str(row.try_get(0).unwrap_or_default()).unwrap_or_default();
-            if matches!(
-                (&data[&column.name], wanted),
-                (Value::Number(_), "number") | (Value::Bool(_), "boolean") | (Value::String(_), "string")
-            ) {
-                retyped.push(column.name.clone());
-            }
-        }
-        Ok(retyped)
+    async fn layout(&self, table: &str) -> Result<Layout, Error> {
+        let plain = [(&table as _, Type::TEXT)];
+        let (columns, plain) = tokio::try_join!(self.columns(table), self.client().query_typed(sql::IS_PLAIN, &plain))?;
+        Ok(Layout { columns, is_plain: !plain.is_empty() })
     }
 
     /// Starts a transaction. One node of a job writes at a time, so that it sees the others' deletions.
@@ -184,16 +141,28 @@ impl Session {
     /// Creates the table and its columns as needed.
     pub(super) async fn prepare(&self, schema: &Schema) -> anyhow::Result<Load> {
         let table = self.names.table(schema.rule.as_deref());
-        let existing = self.columns(&table).await?;
-        let retyped = self.retyped(schema, &table, &existing).await?;
-        let mut load = self.names.load(schema, &existing, &retyped)?;
-        if !load.changes.is_empty() {
-            // Another node may be about to do the same.
-            self.client().batch_execute(&sql::begin(&table)).await?;
-            load = self.names.load(schema, &self.columns(&table).await?, &retyped)?;
-            let changed = self.client().batch_execute(&format!("{} COMMIT", load.changes)).await;
-            changed.with_context(|| format!("cannot create or change the table {table}"))?;
+        let layout = self.layout(&table).await?;
+        let key = format!("{schema:?}");
+        let loads = || self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, load)) = loads().get(&key).filter(|(known, _)| *known == layout) {
+            return Ok(load.clone());
         }
+
+        let claims = claims::read(self.client(), schema, &table, &layout.columns).await?;
+        let load = self.names.load(schema, &layout, &claims)?;
+        if load.changes.is_empty() {
+            if loads().len() >= MAX_CACHED_LOADS {
+                loads().clear();
+            }
+            loads().insert(key, (layout, load.clone()));
+            return Ok(load);
+        }
+
+        // Another node may be about to do the same.
+        self.client().batch_execute(&sql::begin(&table)).await?;
+        let load = self.names.load(schema, &self.layout(&table).await?, &claims)?;
+        let changed = self.client().batch_execute(&format!("{} COMMIT", load.changes)).await;
+        changed.with_context(|| format!("cannot create or change the table {table}"))?;
         Ok(load)
     }
 
@@ -222,13 +191,14 @@ impl Session {
             .is_some())
     }
 
-    /// Writes a batch and its offset in one transaction. `is_repeat`: an earlier attempt may have committed it.
-    pub(super) async fn write(
-        &self,
-        batch: &Batch,
-        stream: &Stream,
-        is_repeat: bool,
-    ) -> anyhow::Result<Rejected> {
+    /// Whether the table of pages has any from `stream`.
+    async fn has_pages(&self, stream: i64) -> Result<bool, Error> {
+        let query = format!("SELECT FROM {} WHERE _stream = {stream} LIMIT 1", self.names.table(None));
+        Ok(self.client().query_typed_opt(&query, &[]).await?.is_some())
+    }
+
+    /// Writes a batch and its offset in one transaction.
+    pub(super) async fn write(&self, batch: &Batch, stream: &Stream, past: Past) -> anyhow::Result<Rejected> {
         let mut loads = Vec::new();
         for table in &batch.tables {
             loads.push(self.prepare(&table.schema).await?);
@@ -240,26 +210,32 @@ impl Session {
         let mut rejected = Rejected::new();
         let mut filled = BTreeSet::from([job_mark(stream)]);
         let select = format!("SELECT sequence, rejected, filled FROM {offsets} WHERE stream = $1");
+        let mut delivered = 0;
         if let Some(row) = self.client().query_typed_opt(&select, &[(&stream.id, Type::INT8)]).await? {
-            let delivered: i64 = row.try_get(0)?;
-            if delivered == last && is_repeat {
+            delivered = row.try_get(0)?;
+            if delivered == last && past.is_repeat {
                 self.client().batch_execute("ROLLBACK").await?;
                 return Ok(serde_json::from_str(row.try_get(1)?)?);
             }
-            if delivered >= first {
-                self.set_pages_aside(stream.id, first).await?;
-            }
-            // The items are sent again at the end of the round.
-            if (1..first - 1).contains(&delivered)
-                && batch.tables.iter().any(|table| table.schema.rule.is_none())
-            {
-                rejected.push((
-                    String::new(),
-                    format!("the database has lost the page records {} to {}, as by a restore; pages.jsonl has them", delivered + 1, first - 1),
-                ));
-            }
             filled.extend(row.try_get::<_, Vec<String>>(2)?);
         }
+        if delivered >= first {
+            self.set_pages_aside(stream.id, first).await?;
+            note_restore(&mut filled, dolomedes_options::clock::wall_ms());
+        }
+
+        // Lost items are sent again at the end of the round. An offset may also be missing because the tables were moved.
+        if delivered < first - 1
+            && batch.tables.iter().any(|table| table.schema.rule.is_none())
+            && (delivered > 0 || past.has_pages && !self.has_pages(stream.id).await?)
+        {
+            let (from, to) = (delivered + 1, first - 1);
+            rejected.push((
+                String::new(),
+                format!("the database has lost the page records {from} to {to}, as by a restore or a failover; pages.jsonl has them"),
+            ));
+        }
+
         for (table, load) in batch.tables.iter().zip(&loads) {
             self.write_rows(Write::Load(load, table), newest(table), &mut rejected).await?;
             if let Some(rule) = table.schema.rule.as_ref().filter(|rule| !filled.contains(*rule))
@@ -332,68 +308,5 @@ impl Session {
             self.client().execute_typed(&prune, &[(&job, Type::TEXT)]).await?;
         }
         Ok(emptied)
-    }
-
-    /// A write with a bad row is halved until that row is alone. Returns how many rows were changed.
-    pub(super) async fn write_rows(
-        &self,
-        write: Write<'_>,
-        rows: Vec<usize>,
-        rejected: &mut Rejected,
-    ) -> Result<u64, Error> {
-        let mut changed = 0;
-        let mut parts = vec![rows];
-        while let Some(mut rows) = parts.pop() {
-            let error = match self.attempt(&write, &rows).await {
-                Ok(count) => {
-                    changed += count;
-                    continue;
-                }
-                Err(error) => error,
-            };
-            let Some(reason) = blames_row(&error) else { return Err(error) };
-            self.client().batch_execute("ROLLBACK TO part; RELEASE part").await?;
-            if let [row] = rows[..] {
-                let line = match write {
-                    Write::Load(_, table) => &table.sources[row].line[..],
-                    Write::Delete { removals, .. } => removals[row].line,
-                };
-                rejected.push((String::from_utf8_lossy(line).into_owned(), reason.to_owned()));
-            } else {
-                parts.extend([rows.split_off(rows.len() / 2), rows]);
-            }
-        }
-        Ok(changed)
-    }
-
-    async fn attempt(&self, write: &Write<'_>, rows: &[usize]) -> Result<u64, Error> {
-        match write {
-            Write::Load(load, table) => {
-                self.client().batch_execute(&format!("{} SAVEPOINT part", load.before)).await?;
-                let mut sink = std::pin::pin!(self.client().copy_in(&load.copy).await?);
-                for rows in rows.chunks(COPY_ROWS) {
-                    sink.send(copy::encode(table, rows)).await?;
-                }
-                sink.finish().await?;
-                let replies = self.client().simple_query(&format!("{} RELEASE part", load.after)).await?;
-                Ok(if let [.., SimpleQueryMessage::CommandComplete(count), _] = replies[..] {
-                    count
-                } else {
-                    0
-                })
-            }
-            Write::Delete { statement, job, removals } => {
-                let lines: Vec<_> = rows.iter().map(|&row| &removals[row]).collect();
-                self.client().batch_execute("SAVEPOINT part").await?;
-                let count = self
-                    .client()
-                    .execute_typed(
-                        statement,
-                        &[(job, Type::TEXT), (&serde_json::json!(lines).to_string(), Type::TEXT)],
-                    )
-                    .await?;
-                self.client().batch_execute("RELEASE part").await.map(|()| count)
-            }
-        }
     }
 }

@@ -1,8 +1,8 @@
 //! The statements of the PostgreSQL sink, and how a schema maps onto an existing table. A core.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 
 use crate::sink::table::{Column, Kind, Schema, Shape};
 
@@ -17,8 +17,31 @@ const REMEDY: &str = "change the table, or choose another database or `?prefix=`
 pub(super) const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod), col_description(attrelid, attnum) \
     FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped";
 
+/// Whether the table `$1` takes `COPY` and `ON CONFLICT`: it is no view, and has neither partitions, policies nor another key.
+pub(super) const IS_PLAIN: &str = "SELECT FROM pg_class c JOIN pg_index ON indrelid = c.oid \
+    WHERE c.oid = to_regclass($1) AND relkind = 'r' AND NOT relrowsecurity AND indisprimary AND indimmediate \
+    AND pg_get_indexdef(indexrelid) ~ '[(](_id, _job|_stream, _sequence)[)]$'";
+
 /// The type and comment of each column, by name.
 pub(super) type Existing = BTreeMap<String, (String, Option<String>)>;
+
+/// A table as its owner has left it.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Layout {
+    /// Empty if there is no such table.
+    pub columns: Existing,
+    /// See [`IS_PLAIN`].
+    pub is_plain: bool,
+}
+
+/// What the rows say about the columns that have the name of a field.
+#[derive(Clone, Default)]
+pub(super) struct Claims {
+    /// They are ours, although they lack [`FIELD_COMMENT`].
+    pub adopted: BTreeSet<String>,
+    /// The owner has given them another of our types.
+    pub retyped: BTreeSet<String>,
+}
 
 /// Starts a transaction that excludes all others with this `lock`, and is durable when it commits. The timeout frees the lock of a
 /// node that has vanished.
@@ -86,11 +109,13 @@ pub(super) struct Load {
     pub after: String,
     /// The name of each of the schema's columns in the table.
     pub columns: Vec<String>,
-    /// The temporary table that `copy` fills with items, and the statement that writes all of those.
+    /// The temporary table that `copy` fills with items, and the statements that write all of those.
     pub stage: String,
     pub overwrite: String,
     /// The quoted columns of former fields.
     pub unused: Vec<String>,
+    /// The owner's columns that have the name of a field, each with the column that the field has instead.
+    pub avoided: Vec<(String, String)>,
 }
 
 impl Names {
@@ -123,13 +148,9 @@ impl Names {
         ]
     }
 
-    /// `retyped` are the columns to which the owner has given another of our types.
-    pub(super) fn load(
-        &self,
-        schema: &Schema,
-        existing: &Existing,
-        retyped: &[String],
-    ) -> anyhow::Result<Load> {
+    pub(super) fn load(&self, schema: &Schema, layout: &Layout, claims: &Claims) -> anyhow::Result<Load> {
+        let existing = &layout.columns;
+        let is_plain = layout.is_plain || existing.is_empty();
         let table = self.table(schema.rule.as_deref());
         let key = if schema.rule.is_some() { ["_id", "_job"] } else { ["_stream", "_sequence"] };
         for name in key {
@@ -142,8 +163,13 @@ impl Names {
         let mut definitions = Vec::new();
         let mut plain_names = Vec::new();
         let mut changes = String::new();
+        let mut avoided = Vec::new();
         for column in &schema.columns {
-            let name = column_name(column, schema, existing, retyped, &table)?;
+            let name = column_name(column, schema, existing, claims, &table)?;
+            let usual = fitted(&column.name);
+            if name != usual && existing.contains_key(&usual) && !is_ours(&usual, existing, claims) {
+                avoided.push((usual, name.clone()));
+            }
             // The server then checks each value against the type that the owner has chosen.
             let kind = existing.get(&name).map_or_else(|| type_of(column), |(kind, _)| kind.clone());
             plain_names.push(name.clone());
@@ -165,10 +191,30 @@ impl Names {
             changes =
                 format!("CREATE TABLE {table} ({definitions}, PRIMARY KEY ({})); {changes}", key.join(", "));
         }
-        if schema.rule.is_none() {
+        if schema.rule.is_none() && is_plain {
             let copy = format!("COPY {table} ({columns}) FROM STDIN");
             return Ok(Load { table, changes, copy, ..Load::default() });
         }
+
+        let stage = format!("pg_temp.dolomedes_{:016x}", xxhash_rust::xxh3::xxh3_64(definitions.as_bytes()));
+        let insert = format!("INSERT INTO {table} AS t ({columns}) SELECT * FROM {stage} s");
+        let load = Load {
+            before: format!(
+                "CREATE TEMPORARY TABLE IF NOT EXISTS {stage} ({definitions}) ON COMMIT DELETE ROWS; DELETE FROM {stage};"
+            ),
+            copy: format!("COPY {stage} FROM STDIN"),
+            after: format!("{insert};"),
+            columns: plain_names,
+            table: table.clone(),
+            stage: stage.clone(),
+            changes,
+            avoided,
+            ..Load::default()
+        };
+        if schema.rule.is_none() {
+            return Ok(load);
+        }
+
         let mut updates: Vec<String> = names.iter().map(|name| format!("{name} = excluded.{name}")).collect();
         let mut unused = Vec::new();
         for (name, (_, comment)) in existing {
@@ -178,30 +224,30 @@ impl Names {
                 unused.push(quoted(name));
             }
         }
-        let stage = format!("pg_temp.dolomedes_{:016x}", xxhash_rust::xxh3::xxh3_64(definitions.as_bytes()));
+        let updates = updates.join(", ");
+        let upsert = |is_wanted: &str, is_newer: &str| {
+            if is_plain {
+                return format!(
+                    "{insert} WHERE {is_wanted} ON CONFLICT (_id, _job) DO UPDATE SET {updates} WHERE {is_newer};"
+                );
+            }
+            // The job's lock keeps other writers from coming between these.
+            format!(
+                "UPDATE {table} t SET {updates} FROM (SELECT * FROM {stage} s WHERE {is_wanted}) excluded \
+                 WHERE (t._id, t._job) = (excluded._id, excluded._job) AND {is_newer}; \
+                 {insert} WHERE {is_wanted} AND NOT EXISTS (SELECT FROM {table} t WHERE (t._id, t._job) = (s._id, s._job));"
+            )
+        };
+        let is_not_gone = format!(
+            "NOT EXISTS (SELECT FROM {} g WHERE (g._id, g._job) = (s._id, s._job) AND NOT {})",
+            self.gone,
+            replaces("s", "g")
+        );
         Ok(Load {
-            before: format!(
-                "CREATE TEMPORARY TABLE IF NOT EXISTS {stage} ({definitions}) ON COMMIT DELETE ROWS; DELETE FROM {stage};"
-            ),
-            copy: format!("COPY {stage} FROM STDIN"),
-            after: format!(
-                "INSERT INTO {table} AS t ({columns}) SELECT * FROM {stage} s \
-                 WHERE NOT EXISTS (SELECT FROM {} g WHERE (g._id, g._job) = (s._id, s._job) AND NOT {}) \
-                 ON CONFLICT (_id, _job) DO UPDATE SET {} WHERE {};",
-                self.gone,
-                replaces("s", "g"),
-                updates.join(", "),
-                replaces("excluded", "t")
-            ),
-            overwrite: format!(
-                "INSERT INTO {table} ({columns}) SELECT * FROM {stage} ON CONFLICT (_id, _job) DO UPDATE SET {};",
-                updates.join(", ")
-            ),
-            columns: plain_names,
-            stage,
+            after: upsert(&is_not_gone, &replaces("excluded", "t")),
+            overwrite: upsert("true", "true"),
             unused,
-            table,
-            changes,
+            ..load
         })
     }
 
@@ -225,32 +271,46 @@ impl Names {
     }
 }
 
-/// A field whose plain name has another of our types gets the type as a suffix.
-fn column_name(
-    column: &Column,
-    schema: &Schema,
-    existing: &Existing,
-    retyped: &[String],
-    table: &str,
-) -> anyhow::Result<String> {
-    let wanted = type_of(column);
+/// The names that a column may have, best first, without end. All but the first have its type as a suffix.
+pub(super) fn candidates(column: &Column, schema: &Schema) -> impl Iterator<Item = String> {
     let mut name = column.name.clone();
-    loop {
+    std::iter::repeat_with(move || {
         while SYSTEM_COLUMNS.contains(&name.as_str())
             || name != column.name && schema.columns.iter().any(|other| other.name == name)
         {
             name.push('_');
         }
-        let Some((found, comment)) = existing.get(&fitted(&name)).filter(|(found, _)| *found != wanted)
-        else {
-            return Ok(fitted(&name));
-        };
-        let is_ours = column.is_field() && comment.as_deref() == Some(FIELD_COMMENT);
-        ensure!(is_ours, "the column `{name}` of {table} has type {found}, not {wanted}; {REMEDY}");
-        let is_our_type = FIELD_TYPES.contains(&found.trim_end_matches("[]"));
-        if !is_our_type || retyped.contains(&name) {
-            return Ok(fitted(&name));
-        }
+        let candidate = fitted(&name);
         name.push_str(&column.type_suffix());
+        candidate
+    })
+}
+
+fn is_ours(name: &str, existing: &Existing, claims: &Claims) -> bool {
+    claims.adopted.contains(name)
+        || existing.get(name).is_some_and(|(_, comment)| comment.as_deref() == Some(FIELD_COMMENT))
+}
+
+/// A field passes over the owner's columns, and over those that it has had with another type.
+fn column_name(
+    column: &Column,
+    schema: &Schema,
+    existing: &Existing,
+    claims: &Claims,
+    table: &str,
+) -> anyhow::Result<String> {
+    let wanted = type_of(column);
+    for name in candidates(column, schema) {
+        let Some((found, _)) = existing.get(&name) else { return Ok(name) };
+        if !column.is_field() {
+            ensure!(*found == wanted, "the column `{name}` of {table} has type {found}, not {wanted}; {REMEDY}");
+            return Ok(name);
+        }
+        let is_our_type = FIELD_TYPES.contains(&found.trim_end_matches("[]"));
+        let fits = *found == wanted || !is_our_type || claims.retyped.contains(&name);
+        if fits && is_ours(&name, existing, claims) {
+            return Ok(name);
+        }
     }
+    bail!("{table} has no room for the column `{}`; {REMEDY}", column.name)
 }

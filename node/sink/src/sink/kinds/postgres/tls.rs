@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{self, WebPkiSupportedAlgorithms},
+    crypto::WebPkiSupportedAlgorithms,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -37,17 +37,19 @@ pub(super) fn config(server: &Server, ca: &[u8]) -> anyhow::Result<ClientConfig>
         let chain = CertificateDer::pem_slice_iter(read(path)?.as_bytes())
             .collect::<Result<_, _>>()
             .ok()
+            .filter(|chain: &Vec<_>| !chain.is_empty())
             .context("`sslcert` is not a PEM file")?;
         let key = PrivateKeyDer::from_pem_slice(read(server.key_file.as_ref().unwrap_or(path))?.as_bytes())
             .ok()
             .context("`sslkey` must be a PEM key without a passphrase")?;
-        config.client_auth_cert_resolver =
-            Arc::new(SingleCertAndKey::from(CertifiedKey::from_der(chain, key, &provider)?));
+        // `CertifiedKey::from_der` would refuse X.509 version 1, which the commands in PostgreSQL's manual produce.
+        let identity = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
     }
     Ok(config)
 }
 
-/// For `sslmode=prefer`, which would also accept a server without TLS.
+/// For `sslmode=prefer`, which would also accept a server without TLS. A signature by an unchecked key would prove nothing.
 #[derive(Debug)]
 struct AnyServer(WebPkiSupportedAlgorithms);
 
@@ -65,20 +67,20 @@ impl ServerCertVerifier for AnyServer {
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.0)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.0)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
