@@ -20,6 +20,11 @@ pub trait Overflow: Send + Sync {
     /// Whether it takes the body that begins with `start`.
     fn accepts(&self, headers: &HeaderMap, start: &[u8]) -> bool;
 
+    /// Whether to read on after the first [`OVERFLOW_START_BYTES`]. Otherwise the body is cut as by a limit on its size.
+    fn wants_rest(&self, _headers: &HeaderMap, _start: &[u8]) -> bool {
+        true
+    }
+
     /// Adds the next bytes. An error fails the exchange.
     fn write(&self, bytes: &[u8]) -> io::Result<()>;
 
@@ -34,17 +39,25 @@ pub(super) struct Diversion<'a> {
     headers: &'a HeaderMap,
     /// Present once it has accepted.
     start: Option<Bytes>,
+    is_wanted: Option<bool>,
     pub(super) error: Option<io::Error>,
 }
 
 impl<'a> Diversion<'a> {
     pub(super) fn new(target: Option<&'a dyn Overflow>, headers: &'a HeaderMap) -> Self {
-        Self { target, headers, start: None, error: None }
+        Self { target, headers, start: None, is_wanted: None, error: None }
     }
 
     /// The overflow, if it has taken the body.
     pub(super) fn taker(&self) -> Option<&'a dyn Overflow> {
         self.target.filter(|_| self.start.is_some())
+    }
+
+    pub(super) fn has_enough(&mut self, intake: &BodyReceiver) -> bool {
+        let Some(target) = self.target.filter(|_| intake.decoded().len() > OVERFLOW_START_BYTES) else {
+            return false;
+        };
+        !*self.is_wanted.get_or_insert_with(|| target.wants_rest(self.headers, intake.decoded()))
     }
 
     /// Passes on what `intake` has collected, if that is due. Returns whether it did.

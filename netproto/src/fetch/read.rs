@@ -91,6 +91,9 @@ pub(super) async fn read_body(
                 if !intake.push(bytes) {
                     return Ok(None);
                 }
+                if diversion.has_enough(intake) {
+                    return Ok(Some(Cut::DecodedSize));
+                }
                 let since = Instant::now();
                 if diversion.drain(intake) {
                     room.taken = None;

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use dolomedes_document::url::{CanonicalRules, canonicalize};
@@ -11,6 +11,8 @@ use dolomedes_results::{
     Lines, Observation, PAGES_FILE, Record, fault::shortfall::Shortfall, record::UrlOutcome,
 };
 use url::Url;
+
+use crate::bodies::Bodies;
 
 const MAX_HOPS: usize = 32;
 
@@ -43,6 +45,8 @@ pub(crate) struct Entry {
     pub error: Option<String>,
     pub shortfall: Option<Shortfall>,
     pub redirect_to: Option<String>,
+    /// Where the page's refresh leads.
+    pub refresh_to: Option<String>,
     pub referrer: Option<String>,
     pub is_seed: bool,
     pub is_hop: bool,
@@ -71,7 +75,7 @@ impl Entry {
 
 /// The URLs in an output directory.
 pub struct Index {
-    pub(crate) out: PathBuf,
+    pub(crate) bodies: Bodies,
     pub(crate) entries: BTreeMap<String, Entry>,
     /// The first page that a seed has led to.
     pub(crate) start: Option<Url>,
@@ -90,7 +94,7 @@ impl Index {
         }
 
         let mut index = Self {
-            out: out.to_owned(),
+            bodies: Bodies::open(out)?,
             entries: BTreeMap::new(),
             start: None,
             rules,
@@ -154,6 +158,7 @@ impl Index {
             error: record.error,
             shortfall: record.shortfalls.into_iter().next(),
             // A page with a refresh is still a page.
+            refresh_to: record.redirect_to.clone().filter(|_| record.outcome != UrlOutcome::Redirected),
             redirect_to: record.redirect_to.filter(|_| record.outcome == UrlOutcome::Redirected),
             referrer: record.referrer,
             is_seed,

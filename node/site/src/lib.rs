@@ -3,6 +3,7 @@
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod bodies;
 pub mod check;
 pub mod copy;
 mod index;

@@ -13,6 +13,8 @@ pub(crate) struct Text {
     /// `None` for a style sheet.
     pub syntax: Option<Syntax>,
     pub base: Url,
+    /// The target of its refresh, as written.
+    pub refresh: Option<String>,
 }
 
 impl Text {
@@ -24,38 +26,78 @@ impl Text {
             "css" => None,
             _ => return Ok(None),
         };
-        let path = index.out.join(body.file.as_deref().unwrap_or_default());
-        let bytes = std::fs::read(&path)
-            .with_context(|| format!("cannot read `{}`; pass --fresh to start over", path.display()))?;
+        let bytes = index
+            .bodies
+            .read(body.file.as_deref().unwrap_or_default())
+            .with_context(|| format!("cannot read the stored body of {}; pass --fresh to start over", body.url))?;
+        Ok(Some(Self::new(&bytes, syntax, body.charset.as_deref(), &body.url)))
+    }
+
+    pub(crate) fn new(bytes: &[u8], syntax: Option<Syntax>, charset: Option<&str>, url: &Url) -> Self {
         let Decoded { text, encoding, source, replaced } =
-            scan::decode(&bytes, CharsetHints { header: body.charset.as_deref(), ..CharsetHints::default() });
-        let base = match syntax {
-            Some(syntax) => scan::resolve::base_of(
-                &scan::scan(&text, &ScanOptions { syntax, max_links: 0, ..ScanOptions::default() }),
-                &body.url,
-            ),
-            None => body.url.clone(),
-        };
-        Ok(Some(Self {
-            decoded: Decoded { text: text.into_owned().into(), encoding, source, replaced },
-            syntax,
-            base,
-        }))
+            scan::decode(bytes, CharsetHints { header: charset, ..CharsetHints::default() });
+        let (mut base, mut refresh) = (url.clone(), None);
+        if let Some(syntax) = syntax {
+            let page = scan::scan(&text, &ScanOptions { syntax, max_links: 0, ..ScanOptions::default() });
+            base = scan::resolve::base_of(&page, url);
+            refresh = page.refresh.map(|refresh| refresh.href.into_owned());
+        }
+        Self { decoded: Decoded { text: text.into_owned().into(), encoding, source, replaced }, syntax, base, refresh }
     }
 
     pub(crate) fn resolve(&self, reference: &str) -> Result<Url, url::ParseError> {
         scan::resolve::join(reference, &self.base, self.decoded.encoding)
     }
 
-    /// Its links and resources, as they are written.
-    pub(crate) fn references(&self) -> Vec<String> {
+    /// Its resources, and its links if they are wanted, as they are written.
+    fn scan(&self, with_links: bool) -> Vec<String> {
         let text = &self.decoded.text;
         let Some(syntax) = self.syntax else { return css::style_sheet(text) };
-        let page = scan::scan(text, &ScanOptions { syntax, assets: true, ..ScanOptions::default() });
+        let page = scan::scan(text, &ScanOptions { syntax, assets: true, max_links: usize::MAX, ..ScanOptions::default() });
         let mut all = css::page(text, syntax);
-        all.extend(page.links.into_iter().map(|link| link.href.into_owned()));
-        all.extend(page.refresh.map(|refresh| refresh.href.into_owned()));
+        let links = page.links.into_iter().filter(|link| with_links || link.kind.is_asset());
+        all.extend(links.map(|link| link.href.into_owned()));
+        if with_links {
+            all.extend(self.refresh.clone());
+            all.extend(scan::previews::images(text, syntax));
+        }
+        all.sort_unstable();
+        all.dedup();
         all
+    }
+
+    pub(crate) fn references(&self) -> Vec<String> {
+        self.scan(true)
+    }
+
+    pub(crate) fn assets(&self) -> Vec<String> {
+        self.scan(false)
+    }
+
+    /// The lines that have a reference as a whole value. There are none if it is written with unusual escapes.
+    pub(crate) fn lines_of(&self, reference: &str) -> Vec<usize> {
+        let text = &*self.decoded.text;
+        let mut places = Vec::new();
+        for written in [reference.to_owned(), reference.replace('&', "&amp;")] {
+            for (at, _) in text.match_indices(&written).filter(|_| !written.is_empty()) {
+                let before = text[..at].trim_end().chars().next_back();
+                let after = text[at + written.len()..].chars().next();
+                if before.is_some_and(|it| "\"'=(,".contains(it)) && after.is_none_or(|it| it.is_whitespace() || "\"')>,".contains(it)) {
+                    places.push(at);
+                }
+            }
+        }
+        places.sort_unstable();
+
+        let (mut line, mut counted) = (1, 0);
+        let mut lines = Vec::new();
+        for at in places {
+            line += text[counted..at].matches('\n').count();
+            counted = at;
+            lines.push(line);
+        }
+        lines.dedup();
+        lines
     }
 
     /// The places that a fragment can name.

@@ -84,6 +84,7 @@ pub(super) fn run(
         parent::exit_with_parent();
     }
     handlers.install().map_err(Usage)?;
+    super::paths::refuse(&options.urls)?;
     super::proxy_variables::warn(&options.job.network);
     if let Some(name) = name {
         options.out = Some(name.out());

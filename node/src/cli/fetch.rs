@@ -42,6 +42,7 @@ pub(super) struct FetchArgs {
 
 /// Runs the command.
 pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
+    super::paths::refuse(std::slice::from_ref(&args.url))?;
     let url = config::resolve::seed(&args.url).map_err(Usage)?;
     super::proxy_variables::warn(&args.network);
     let network = config::resolve::network(&args.network).map_err(Usage)?;

@@ -24,6 +24,7 @@ mod node;
 mod optional;
 mod outdated;
 mod overview;
+mod paths;
 mod presets;
 mod problems;
 mod progress;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use dolomedes_crawl::crawl::{Stats, Watch};
-use indicatif::{HumanBytes, HumanCount, MultiProgress, ProgressBar, ProgressStyle};
+use indicatif::{HumanBytes, HumanCount, HumanDuration, MultiProgress, ProgressBar, ProgressStyle};
 
 /// How often a terminal is redrawn.
 const REDRAW: Duration = Duration::from_millis(500);
@@ -137,12 +137,17 @@ impl Meter {
         let lag =
             |sink: &dolomedes_sink::sink::SinkStatus| format!(", {} lag {}", sink.name, HumanCount(sink.lag));
         let lags: String = watch.sinks().iter().skip(1).map(lag).collect();
-        let limit = match (watch.tail(), watch.bottleneck()) {
+        let mut limit = match (watch.tail(), watch.bottleneck()) {
             (Some(tail), _) => format!(", {tail}"),
             (None, Some(cause)) => format!(", limited by {cause}"),
             (None, None) => String::new(),
         };
         let counters = watch.counters();
+        // Pages that are not fetched yet may have further links.
+        let seconds = (counters.ready as f64 / self.rate) as u64;
+        if watch.tail().is_none() && self.rate > 0.0 && (10..10_000_000).contains(&seconds) {
+            limit += &format!(", at least {} left", HumanDuration(Duration::from_secs(seconds)));
+        }
         let errors: Vec<String> =
             stats.errors().iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         format!(

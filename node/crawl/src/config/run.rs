@@ -26,6 +26,10 @@ pub struct Reach {
     pub below_path: Option<String>,
     /// Set by `check` and `download`.
     pub preset: Option<super::Preset>,
+    /// See `check --offline`.
+    pub is_offline: bool,
+    /// The links of a site that `check` has read from disk. They are requested in place of the seed, which is the site's address.
+    pub outside_links: Option<std::sync::Arc<[url::Url]>>,
 }
 
 impl Reach {
@@ -52,7 +56,7 @@ impl Reach {
             follows_moved_seeds: options.follow_moved_seeds,
             tries_sitemap: options.try_sitemap,
             below_path,
-            preset: None,
+            ..Self::default()
         })
     }
 }

@@ -23,12 +23,16 @@ pub(crate) struct LargeBodies {
     are_all_stored: bool,
     /// Whether middleware may read any body.
     are_all_read: bool,
+    /// Whether it is enough to know that a file exists.
+    are_cut: bool,
 }
 
 impl LargeBodies {
     /// `None` if no body can be that large, or a node could not read its record.
     pub(crate) fn new(config: &CrawlConfig, frontier: &Frontier, spool: &Path) -> Option<Self> {
-        (config.network.max_body > OVERFLOW_BYTES && frontier.has_account()).then(|| Self {
+        let are_cut = config.run.reach.preset == Some(Preset::Check);
+        (are_cut || config.network.max_body > OVERFLOW_BYTES && frontier.has_account()).then(|| Self {
+            are_cut,
             spool: spool.into(),
             are_all_stored: config.job.warc
                 || matches!(config.run.reach.preset, Some(Preset::Copy | Preset::Files(_))),
@@ -53,7 +57,7 @@ impl LargeBodies {
         } else {
             Reads::Links
         };
-        Some(Streaming { spool: self.spool.clone(), reads, is_stored: self.are_all_stored || is_download })
+        Some(Streaming { spool: self.spool.clone(), reads, is_stored: self.are_all_stored || is_download, is_cut: self.are_cut })
     }
 
     /// Moves a large body out of `response` and the file in `extras`, and into the record's attachment.
@@ -70,7 +74,7 @@ impl LargeBodies {
             return Ok(());
         }
         if body.is_none() && response.body.len() > MAX_INLINE_BYTES {
-            let streaming = Streaming { spool: self.spool.clone(), reads: Reads::Nothing, is_stored: true };
+            let streaming = Streaming { spool: self.spool.clone(), reads: Reads::Nothing, is_stored: true, is_cut: false };
             body = Some(StreamedBody::create(&streaming, &response.body)?);
         }
         let Some((body, file)) = body.and_then(|body| body.into_attachment()) else { return Ok(()) };

@@ -509,6 +509,9 @@ async fn work_on(
         if let Some(exclusions) = exclusions {
             scheduler.set_exclusions(exclusions);
         }
+        if stages.links.checks() {
+            scheduler.set_outside(crate::schedule::outside::OutsideHosts::new(stages.links.clone()));
+        }
 
         // The node starts the job again, and then enables its rounds and their reconciliation, or queues a new `start`.
         let restart = async |frontier: Frontier| {

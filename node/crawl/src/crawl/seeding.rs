@@ -13,7 +13,7 @@ use crate::{
     config::CrawlConfig,
     frontier::Frontier,
     links::rules::scope_seeds,
-    model::{job::JOB, omission::Omission, shortfall::Kind},
+    model::{job::JOB, omission::Omission, shortfall::Kind, task::{self, Details, Task}},
     seeds::{
         SeedLine, SeedReader,
         sites::{self, SiteHasher, Sites},
@@ -49,7 +49,7 @@ pub(super) async fn add_seeds(
 ) -> anyhow::Result<()> {
     let canonical = CanonicalRules::for_options(config.job.keep_tracking, config.job.sort_query);
     let has_warned = std::sync::atomic::AtomicBool::new(config.render.is_enabled);
-    let message = |url| {
+    let message = |url: url::Url| {
         if route::of(&url).is_some() && !has_warned.swap(true, std::sync::atomic::Ordering::Relaxed) {
             watch.notify(format!(
                 "warning: only a browser reads the route after # in a seed such as {}, so seeds that differ only there are one page; pass --render always",
@@ -64,6 +64,18 @@ pub(super) async fn add_seeds(
             config.render.is_enabled,
         )
     };
+    if let Some(links) = &config.run.reach.outside_links {
+        let mut messages = Vec::new();
+        for link in links.iter() {
+            let Ok(mut message) = message(link.clone()) else { continue };
+            let url = canonicalize(link.clone(), &canonical)?;
+            let task = Task { referrer: config.job.seeds.first().cloned(), ..Task::page(url.to_string(), 1) };
+            message.payload = task.encode_with(&Details::new(task::spelling(link, &url), &Default::default())).into();
+            messages.push(message);
+        }
+        enqueue(frontier, attached.queue, messages, |_| {}).await?;
+        return Ok(());
+    }
     let seeds = config
         .job
         .seeds

@@ -36,7 +36,7 @@ use super::{
     retired::Retired,
 };
 use crate::{
-    config::{CrawlConfig, JobSpec, Reach},
+    config::{CrawlConfig, JobSpec, Preset, Reach},
     credentials,
     model::{
         contents::short,
@@ -311,9 +311,14 @@ impl LinkRules {
         self.scope.is_excluded(url)
     }
 
+    /// Whether the crawl is that of `check`.
+    pub(crate) fn checks(&self) -> bool {
+        self.reach.preset == Some(Preset::Check)
+    }
+
     /// Whether `--assets-host` lets in an out-of-scope URL.
     pub(crate) fn is_on_assets_host(&self, url: &Url) -> bool {
-        (self.reach.preset.is_some()
+        (self.reach.preset.is_some() && !self.reach.is_offline
             || self.assets_hosts.iter().any(|pattern| host_pattern::matches(pattern, url)))
             && !self.scope.is_excluded(url)
     }

@@ -58,6 +58,8 @@ pub(crate) struct Streaming {
     pub reads: Reads,
     /// Whether a sink needs its bytes. Otherwise they are only hashed.
     pub is_stored: bool,
+    /// Whether only its start is read.
+    pub is_cut: bool,
 }
 
 /// A streamed body. Its methods wait for the disk.
@@ -161,6 +163,10 @@ impl Receiver {
 impl Overflow for Receiver {
     fn accepts(&self, headers: &HeaderMap, start: &[u8]) -> bool {
         !self.streaming.reads.includes(&self.url, headers, start)
+    }
+
+    fn wants_rest(&self, headers: &HeaderMap, start: &[u8]) -> bool {
+        !self.streaming.is_cut || !self.accepts(headers, start)
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<()> {

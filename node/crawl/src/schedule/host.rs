@@ -77,6 +77,8 @@ pub(crate) struct Host {
     /// Up to two workers that got a rejection or no response since the host last responded. Two show that the fault is
     /// the host's.
     pub(crate) rejected_workers: Vec<u64>,
+    /// It has used up its [budget](super::outside).
+    pub(crate) is_written_off: bool,
     /// The host is being released: no further request or refill starts.
     pub(crate) leaving: bool,
     /// See [`crate::schedule::scheduler::HostScheduler::set_run`].
@@ -205,7 +207,7 @@ impl Host {
         {
             return Some(NotRequested::HostUnreachable);
         }
-        if self.needs_probe() && self.session.breaker.is_given_up(&self.rejection_rules, now) {
+        if self.is_written_off || self.needs_probe() && self.session.breaker.is_given_up(&self.rejection_rules, now) {
             return Some(NotRequested::HostBlocked);
         }
         let Robots::Known(verdict) = &self.robots else { return None };

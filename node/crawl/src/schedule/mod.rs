@@ -8,6 +8,7 @@ pub(crate) mod doubts;
 mod due;
 pub(crate) mod host;
 pub(crate) mod host_state;
+pub(crate) mod outside;
 pub(crate) mod scheduler;
 pub(crate) mod share;
 #[cfg(test)]

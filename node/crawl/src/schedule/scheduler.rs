@@ -46,6 +46,7 @@ use super::{
 };
 use crate::{
     links::retired::Retired,
+    schedule::outside::OutsideHosts,
     model::{
         bottleneck::Bottleneck,
         error_code::NotRequested,
@@ -139,6 +140,7 @@ pub struct HostScheduler {
     /// Queued links outside this scope are not requested.
     exclusions: Option<Scope>,
     retired: Arc<Retired>,
+    outside: Option<OutsideHosts>,
     identity: Option<Identity>,
     prefetch: Option<Prefetch>,
     /// Until when the host that was released last has to wait, and why.
@@ -192,6 +194,7 @@ impl HostScheduler {
             rejection_rules: RejectionRules::default(),
             exclusions: None,
             retired: Arc::default(),
+            outside: None,
             identity: None,
             prefetch: None,
             released_wait: None,
@@ -367,6 +370,9 @@ impl HostScheduler {
                 self.reschedule(id, now);
                 continue;
             }
+            if let (Some(outside), Some(work)) = (&mut self.outside, host.queue.front()) {
+                outside.on_start(&host.lease.key, work, now);
+            }
             // The next URL may belong to the broken section that opened the breaker, so it says little about the host.
             let probe = host.pace.breaker(now) == BreakerState::HalfOpen;
             let is_retired = host.queue.front().is_some_and(|work| self.retired.covers(&work.url));
@@ -448,6 +454,19 @@ impl HostScheduler {
         self.retired = retired;
     }
 
+    /// Gives up the hosts of other sites that cost too much time.
+    pub(crate) fn set_outside(&mut self, outside: OutsideHosts) {
+        self.outside = Some(outside);
+    }
+
+    /// The result that the host's pace gets. A host that is written off is not waited for.
+    fn charge_outside(&mut self, id: HostId, result: FetchResult, now: u64) -> FetchResult {
+        let (Some(outside), Some(host)) = (&mut self.outside, self.hosts.get_mut(&id)) else { return result };
+        let imposed_ms = host.pace.delay_ms().saturating_sub(self.limits.pace.delay_ms);
+        host.is_written_off = outside.on_result(&host.lease.key, result, imposed_ms, now);
+        if host.is_written_off { FetchResult::Abandoned } else { result }
+    }
+
     /// Records that the host's latest request was written to its connection.
     pub fn handle_sent(&mut self, id: HostId, now: u64) {
         if let Some(host) = self.hosts.get_mut(&id) {
@@ -479,6 +498,7 @@ impl HostScheduler {
             _ => Arc::new(verdict),
         };
         let crawl_delay = self.crawl_delay(&verdict);
+        let result = self.charge_outside(id, result, now);
         let Some(host) = self.hosts.get_mut(&id) else { return };
         host.in_flight = host.in_flight.saturating_sub(1);
         host.state_changed = true;

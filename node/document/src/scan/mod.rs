@@ -12,6 +12,7 @@ pub mod css;
 pub mod element;
 pub mod links;
 pub(crate) mod prescan;
+pub mod previews;
 pub mod refresh;
 pub mod resolve;
 pub mod rewrite;

@@ -38,6 +38,11 @@ impl UrlPatterns {
         !self.written.is_empty() && any_spelling(url, |text| self.compiled.is_match(text))
     }
 
+    /// The same for a link that may be no URL.
+    pub fn is_match_text(&self, link: &str) -> bool {
+        self.compiled.is_match(link) || Url::parse(link).is_ok_and(|url| self.is_match_decoded(&url))
+    }
+
     /// The same, but escaped delimiters count as delimiters too.
     pub(super) fn is_match_decoded(&self, url: &Url) -> bool {
         let text = url.as_str();

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, HashMap, HashSet},
     fs::{self, File, Permissions},
     io::{self, BufRead as _, BufReader, ErrorKind, Write as _},
-    os::unix::fs::PermissionsExt as _,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
 use super::{Form, names::Name};
+use crate::bodies::digest_in;
 
 /// The directory for our own state, which no URL can name.
 const STATE: &str = ".dolomedes";
@@ -26,7 +27,8 @@ struct Written {
 
 /// The content of a file.
 pub(super) enum Content {
-    Text(String),
+    Bytes(Vec<u8>),
+    /// A stored body, which is named after its digest.
     File(PathBuf),
 }
 
@@ -36,6 +38,8 @@ pub(super) enum Change {
     Same,
     /// The user has changed it, so it stays as it is.
     Edited,
+    /// The user has changed the stored body through its hard link, and the file is gone.
+    Lost,
 }
 
 /// A directory that receives a copy.
@@ -162,26 +166,42 @@ impl Folder {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "our staging file, and a file whose digest is in the journal"
+        reason = "our staging file, a stored body, and a file whose digest is in the journal"
     )]
     pub(super) fn write(&self, url: &str, path: &str, content: &Content) -> anyhow::Result<Change> {
         let digest = match content {
-            Content::Text(text) => blake3::hash(text.as_bytes()).to_string(),
-            Content::File(source) => digest_of(source)?,
+            Content::Bytes(bytes) => blake3::hash(bytes).to_string(),
+            Content::File(source) => digest_in(&source.to_string_lossy()).to_owned(),
         };
-        match self.current(path)? {
-            Some(found) if found == digest => return Ok(Change::Same),
-            Some(found) if !self.digests.contains(&(path.to_owned(), found.clone())) => {
-                return Ok(Change::Edited);
+        let found = self.current(path)?;
+        if found.as_ref() == Some(&digest) {
+            return Ok(Change::Same);
+        }
+        let mut is_lost = false;
+        if let Content::File(source) = content {
+            if source.exists() && digest_of(source)? != digest {
+                fs::remove_file(source)?;
             }
-            _ => {}
+            is_lost = !source.exists();
+        }
+        if found.is_some_and(|found| !self.digests.contains(&(path.to_owned(), found))) {
+            return Ok(Change::Edited);
+        }
+        if is_lost {
+            return Ok(Change::Lost);
         }
 
         let line = serde_json::to_string(&Written { url: url.to_owned(), path: path.to_owned(), digest })?;
         (&self.journal).write_all(format!("\n{line}").as_bytes())?;
         let staged = self.state.join("staged");
+        // After a crash, it may be a link to a body.
+        if staged.exists() {
+            fs::remove_file(&staged)?;
+        }
         match content {
-            Content::Text(text) => fs::write(&staged, text)?,
+            Content::Bytes(bytes) => fs::write(&staged, bytes)?,
+            // Two files of the copy must not share a body, or an edit would change both.
+            Content::File(source) if source.metadata()?.nlink() == 1 && fs::hard_link(source, &staged).is_ok() => {}
             Content::File(source) => _ = fs::copy(source, &staged)?,
         }
         let target = self.root.join(path);

@@ -4,13 +4,12 @@ mod folder;
 mod markdown;
 mod names;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use anyhow::Context as _;
-use dolomedes_document::scan::rewrite;
+use dolomedes_document::{scan::rewrite, url::pattern::UrlPatterns};
 use dolomedes_recrawl::copy::Guard;
 use dolomedes_results::Observation;
-use dolomedes_sink::{record::FILES_DIR, sink::files_below};
 use serde::Serialize;
 use url::Url;
 
@@ -56,6 +55,11 @@ pub struct Update {
     pub doubtful: Vec<String>,
     /// The URLs that robots.txt disallows.
     pub disallowed: Vec<String>,
+    /// The assets of saved pages that the crawl has not come to.
+    pub missing_assets: Vec<String>,
+    /// The paths that cannot be written again without a download.
+    #[serde(skip)]
+    pub lost: Vec<String>,
     /// The path to open first.
     pub start: Option<String>,
     /// Whether the start page or most others answer with a 404 or a redirect now.
@@ -72,6 +76,8 @@ struct Copier<'a> {
     linked: HashSet<&'a str>,
     /// Whether the site works, so that its redirects and 404s are believed.
     is_sound: bool,
+    /// The assets for which the crawl has no final answer.
+    unfetched: BTreeSet<Url>,
 }
 
 /// Writes the copy. Files are removed only if the crawl `is_complete`.
@@ -79,12 +85,13 @@ pub fn update(
     index: &Index,
     folder: &mut Folder,
     is_complete: bool,
+    excluded: &UrlPatterns,
     progress: Progress<'_>,
 ) -> anyhow::Result<Update> {
     let (pages, owners) = choose(index, folder)?;
     let has_live_seed = index.entries.values().any(|entry| entry.is_seed && entry.is_live());
     let guard = Guard::new(has_live_seed, pages.iter().map(|(entry, _)| entry.observation));
-    let mut copier = Copier { index, is_sound: guard.is_sound(), folder, owners, linked: HashSet::new() };
+    let mut copier = Copier { index, is_sound: guard.is_sound(), folder, owners, linked: HashSet::new(), unfetched: BTreeSet::new() };
     let mut update = Update { is_outage: guard.is_outage(), ..Update::default() };
     let mut contents = String::new();
     let mut gone = Vec::new();
@@ -98,6 +105,9 @@ pub fn update(
         contents += &entry_in_contents(body, path);
         progress(update.files);
     }
+
+    let wanted = copier.unfetched.iter().filter(|url| !excluded.is_match_text(url.as_str()));
+    update.missing_assets = wanted.map(dolomedes_document::url::action::without_tokens).collect();
 
     let may_remove = is_complete
         && !index.entries.values().any(|entry| entry.is_doubtful)
@@ -134,7 +144,7 @@ pub fn update(
             markdown::escape(title),
             start.url
         );
-        update.write(folder, LLMS, path, &Content::Text(text))?;
+        update.write(folder, LLMS, path, &Content::Bytes(text.into()))?;
         update.start = Some(path.clone());
     }
     update.doubtful =
@@ -142,10 +152,9 @@ pub fn update(
     let disallowed = index.entries.values().filter(|entry| entry.error.as_deref() == Some("robots"));
     update.disallowed = disallowed.map(|entry| entry.url.clone()).collect();
 
-    if is_complete {
-        remove_old_bodies(index)?;
-    }
     folder.sync()?;
+    let needed = HashSet::from_iter(index.entries.values().filter_map(|entry| entry.body.as_ref()?.file.as_deref()));
+    index.bodies.pack(is_complete.then_some(&needed)).context("cannot compress the stored bodies")?;
     Ok(update)
 }
 
@@ -204,24 +213,13 @@ fn choose<'a>(index: &'a Index, folder: &mut Folder) -> anyhow::Result<Chosen<'a
     Ok((pages, owners))
 }
 
-#[expect(clippy::disallowed_methods, reason = "in the copy's own state, which nobody else writes to")]
-fn remove_old_bodies(index: &Index) -> anyhow::Result<()> {
-    let files = index.entries.values().filter_map(|entry| entry.body.as_ref()?.file.as_ref());
-    let needed: HashSet<_> = files.map(|file| index.out.join(file)).collect();
-    for path in files_below(&index.out.join(FILES_DIR))? {
-        if !needed.contains(&path) {
-            std::fs::remove_file(path)?;
-        }
-    }
-    Ok(())
-}
-
 impl Update {
     fn write(&mut self, folder: &Folder, url: &str, path: &str, content: &Content) -> anyhow::Result<()> {
         self.files += 1;
         match folder.write(url, path, content).with_context(|| format!("cannot write `{path}`"))? {
             Change::Written => self.written += 1,
             Change::Same => {}
+            Change::Lost => self.lost.push(path.to_owned()),
             Change::Edited => self.edited.push(path.to_owned()),
         }
         Ok(())
@@ -261,15 +259,32 @@ impl<'a> Copier<'a> {
         Some(names::link(from, found?) + &target[url::Position::AfterQuery..])
     }
 
+    fn note_unfetched(&mut self, text: &Text) {
+        for reference in text.assets() {
+            let Ok(mut url) = text.resolve(&reference) else { continue };
+            url.set_fragment(None);
+            let last = self.index.chain(&url).last();
+            if matches!(url.scheme(), "http" | "https") && last.is_none_or(|it| it.redirect_to.is_some() && it.error.is_none()) {
+                self.unfetched.insert(url);
+            }
+        }
+    }
+
     fn content(&mut self, body: &Body, path: &str) -> anyhow::Result<Content> {
         let Some(file) = &body.file else {
             let text = self.index.content(body)?;
-            return Ok(Content::Text(markdown::rewrite(&text, &mut |target| {
-                self.link(path, &Url::parse(target).ok()?)
-            })));
+            let text = markdown::rewrite(&text, &mut |target| self.link(path, &Url::parse(target).ok()?));
+            return Ok(Content::Bytes(text.into()));
         };
         let text = if self.folder.form == Form::Site { Text::read(self.index, body)? } else { None };
-        let Some(text) = text else { return Ok(Content::File(self.index.out.join(file))) };
+        let Some(text) = text else {
+            if let Some(loose) = self.index.bodies.loose(file) {
+                return Ok(Content::File(loose));
+            }
+            let bytes = self.index.bodies.read(file);
+            return Ok(Content::Bytes(bytes.context("a stored body is damaged; pass --fresh to start over")?));
+        };
+        self.note_unfetched(&text);
 
         let mut relink = |reference: &str| {
             if reference.is_empty() || reference.starts_with('#') || reference.starts_with("data:") {
@@ -287,6 +302,6 @@ impl<'a> Copier<'a> {
         if !rewritten.is_ascii() {
             rewritten.insert(0, '\u{feff}');
         }
-        Ok(Content::Text(rewritten))
+        Ok(Content::Bytes(rewritten.into()))
     }
 }

@@ -153,6 +153,7 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
 
 pub(super) async fn add_seeds(args: AddSeedsArgs) -> anyhow::Result<Exit> {
     let AddSeedsArgs { to, name, urls, seeds, json } = args;
+    crate::cli::paths::refuse(&urls)?;
     urls.iter().try_for_each(|url| resolve::seed(url).map(drop)).map_err(Usage)?;
     let file = seeds.as_deref().map(seeds::SeedFile::open).transpose().map_err(Usage)?;
     let client = to.client()?;

@@ -252,6 +252,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
 async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
     let SubmitArgs { to, name, seeds, seed_file, file, apply, dry_run, wait: waits, strict, json, options } =
         args;
+    super::paths::refuse(&seeds)?;
     let from_file = match &file {
         Some(path) => file::read(path).map_err(Usage)?,
         None => file::JobFile::default(),

@@ -4,6 +4,7 @@ use std::{io::Write as _, path::Path};
 
 use anyhow::{Context as _, anyhow};
 use dolomedes_crawl::{config::Preset, crawl::End};
+use dolomedes_document::url::pattern::UrlPatterns;
 use dolomedes_netproto::wire::v1::Shortfall;
 use dolomedes_options::CrawlOptions;
 use dolomedes_rules::ContentFormat;
@@ -99,13 +100,14 @@ pub(in crate::cli) fn run(
     let mut config = super::site_crawl(options, &Folder::state_of(&root, form))?;
     config.run.reach.preset = preset;
     let (rules, is_json) = (super::canonical_rules(&config), config.output.json);
+    let excluded = UrlPatterns::new(&config.job.exclude)?;
     let mut folder = Folder::open(&root, form)
         .with_context(|| format!("cannot use the directory `{}`", root.display()))?;
 
     Run::default().crawl(config, |ended| {
         let index = super::read_index(&ended, rules)?;
         let is_complete = ended.is_complete() && ended.summary.end == End::Finished;
-        let update = copy::update(&index, &mut folder, is_complete, &mut counter("files written"))
+        let update = copy::update(&index, &mut folder, is_complete, &excluded, &mut counter("files written"))
             .with_context(|| format!("in `{}`", root.display()))?;
         warn(&update);
         let mut completeness = ended.watch.completeness();
@@ -132,7 +134,7 @@ pub(in crate::cli) fn run(
     })
 }
 
-/// The shortfalls for the answers that the copy does not believe.
+/// The shortfalls for what the copy lacks, and for the answers that it does not believe.
 fn held_back(update: &Update) -> Vec<Shortfall> {
     const GONE: &str =
         "the start page or most others now answer with a 404 or a redirect, so their files are kept";
@@ -142,9 +144,23 @@ fn held_back(update: &Update) -> Vec<Shortfall> {
         "wait for the site or renew the login, or if it is meant to stay so, pass --fresh once";
     let mut all = Vec::new();
     let gone = if update.is_outage { update.kept.len() } else { 0 };
-    for (kind, count, url, cause) in [
-        ("gone_held", gone, None, GONE),
-        ("update_held", update.doubtful.len(), update.doubtful.first(), DOUBTFUL),
+    for (kind, count, url, cause, remedy) in [
+        ("gone_held", gone, None, GONE, REMEDY),
+        ("update_held", update.doubtful.len(), update.doubtful.first(), DOUBTFUL, REMEDY),
+        (
+            "assets_missing",
+            update.missing_assets.len(),
+            update.missing_assets.first(),
+            "saved pages need styles, scripts or images that were not requested",
+            "run it again, with a higher budget if one was reached, or leave them out with --exclude",
+        ),
+        (
+            "file_lost",
+            update.lost.len(),
+            update.lost.first(),
+            "the file was edited and then deleted, and no other copy of it is stored",
+            "run it again with --full",
+        ),
     ] {
         if count > 0 {
             all.push(Shortfall {
@@ -152,7 +168,7 @@ fn held_back(update: &Update) -> Vec<Shortfall> {
                 count: count as u64,
                 url: url.cloned().unwrap_or_default(),
                 cause: cause.into(),
-                remedy: REMEDY.into(),
+                remedy: remedy.into(),
                 retryable: false,
             });
         }

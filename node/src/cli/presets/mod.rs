@@ -49,7 +49,8 @@ impl Flags {
     /// Adapts a flag's help to the command.
     pub(super) fn show(&self, mut arg: Arg) -> Arg {
         let Some(flag) = arg.get_long().map(str::to_owned) else {
-            return arg.help("URLs (http or https); https is assumed without a scheme");
+            let own = self.helps.iter().find(|(name, _)| *name == "urls");
+            return arg.help(own.map_or("URLs (http or https); https is assumed without a scheme", |(_, help)| help));
         };
         if !self.takes(&arg) {
             return arg.hide(true);
@@ -67,6 +68,7 @@ impl Flags {
 
     /// Adds the options file, and refuses what the command would ignore.
     fn accept(&self, mut options: CrawlOptions) -> Result<CrawlOptions, Usage> {
+        super::paths::refuse(&options.urls)?;
         if let Some(path) = options.config.take() {
             options = options.or_else_from(file::read(&path).map_err(Usage)?);
         }

@@ -8,13 +8,14 @@ use dolomedes_document::url::{
     host_key::host_key,
     scope::{OutReason, SeedIndex, Verdict},
 };
-use dolomedes_raft::command::{NewMessage, rounds::Recurring};
+use dolomedes_raft::{command::{NewMessage, rounds::Recurring}, machine::limits::TOP_PRIORITY};
 use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
 use super::{LinkRules, LinkVerdict, detailed_message, skip_reason, www_twin};
 use crate::{
+    config::Preset,
     links::{fold, prefix},
     model::{
         known,
@@ -132,6 +133,11 @@ impl<'a> Source<'a> {
         !self.task.is_seed() && !self.scope(self.url).is_in()
     }
 
+    /// Whether this URL is on another site than those of the crawl.
+    pub(crate) fn is_on_other_site(&self) -> bool {
+        !self.task.is_seed() && matches!(self.scope(self.url), Verdict::Out(OutReason::Host | OutReason::Domain))
+    }
+
     /// Whether `--external-links` lets a link from here leave the site. `is_redirect`: it is where this URL redirects.
     pub(crate) fn may_leave_for(&self, url: &Url, is_redirect: bool) -> bool {
         let is_foreign = |url| matches!(self.scope(url), Verdict::Out(OutReason::Host | OutReason::Domain));
@@ -223,6 +229,7 @@ impl<'a> Source<'a> {
             Verdict::Out(reason @ (OutReason::Excluded | OutReason::Scheme)) => Some(skip_reason(reason)),
             Verdict::Out(_) if is_asset && rules.scope.is_excluded(&url) => Some(SkipReason::Exclude),
             Verdict::Out(OutReason::Prefix | OutReason::NotIncluded) if is_asset => None,
+            Verdict::Out(reason) if is_asset && rules.reach.is_offline => Some(skip_reason(reason)),
             Verdict::Out(_) if is_asset => (!rules.is_on_assets_host(&url)).then_some(SkipReason::AssetsHost),
             Verdict::Out(_) if self.may_leave_for(&url, false) => None,
             // A site may keep its sitemaps anywhere, under any name.
@@ -278,6 +285,10 @@ impl<'a> Source<'a> {
             && rules.traps.as_ref().is_some_and(|traps| traps.should_wait(self.url, &url))
         {
             message.priority = 0;
+        }
+        // A copy that ends early must have the assets of its pages.
+        if rules.reach.preset == Some(Preset::Copy) && kind == TaskKind::Page {
+            message.priority = if is_asset { TOP_PRIORITY } else { message.priority.min(TOP_PRIORITY - 1) };
         }
         // A seed's links are queued before the sitemap is read, and only a wrapped message can take its date then.
         let awaits_date =

@@ -25,6 +25,7 @@ impl HostScheduler {
     fn free_slot(&mut self, id: HostId, result: Option<FetchResult>, now: u64) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.retrying.remove(&id);
+        let result = result.map(|result| self.charge_outside(id, result, now));
         let (Some(host), Some(result)) = (self.hosts.get_mut(&id), result) else { return };
         let result = host.session.breaker.for_host(result);
         let penalty = |pace: &HostThrottle| (pace.failures(), pace.blocked_until(now));

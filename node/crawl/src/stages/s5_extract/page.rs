@@ -13,7 +13,7 @@ use dolomedes_document::{
     scan::{self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax},
     sitemap::{after_notices, is_sitemap},
     trap,
-    url::{canonical::doubtful_session_id, host_key, route},
+    url::{action, canonical::doubtful_session_id, host_key, route},
 };
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
@@ -254,7 +254,7 @@ impl LinkCollector<'_> {
     fn directives(&mut self, robots: MetaRobots) {
         self.record.robots =
             RobotsFlags { noindex: robots.noindex, nofollow: robots.nofollow, noarchive: robots.noarchive };
-        self.nofollow_page = robots.nofollow && !self.rules.ignore_robots;
+        self.nofollow_page = robots.nofollow && !self.rules.ignore_robots && !self.rules.checks();
     }
 
     fn page(
@@ -342,7 +342,10 @@ impl LinkCollector<'_> {
         }
         self.header_links(url, headers);
         if self.wants_assets() {
-            let further = scan::css::page(&text.text, options.syntax);
+            let mut further = scan::css::page(&text.text, options.syntax);
+            if self.rules.checks() {
+                further.extend(scan::previews::images(&text.text, options.syntax));
+            }
             let scanned = page.links.iter().filter(|link| link.kind.is_asset()).map(|link| &*link.href);
             let named = scanned.chain(further.iter().map(String::as_str)).filter_map(absolute);
             self.assets(further.len(), named.chain(self.follow.requested.iter().cloned()));
@@ -494,7 +497,10 @@ impl LinkCollector<'_> {
         {
             return self.take(link, self.unless_marked(link, self.source.asset(link)));
         }
-        if nofollow || self.nofollow_page {
+        // For `check`, the mark is advice to search engines. But sites also put it on links that change something.
+        let looks_harmless = || Url::parse(link).is_ok_and(|url| action::sign(&url).is_none());
+        let is_marked = nofollow || self.record.robots.nofollow && !self.rules.ignore_robots;
+        if is_marked && !(self.rules.checks() && looks_harmless()) {
             return self.nofollow(link);
         }
         self.has_links = true;

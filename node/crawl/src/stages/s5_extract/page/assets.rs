@@ -23,7 +23,7 @@ impl LinkCollector<'_> {
         let named = match media_type {
             "text/css" => scan::css::style_sheet(&text()),
             // `check` names the place of each broken link, and stores only pages and style sheets for that.
-            _ if self.rules.reach.preset == Some(Preset::Check) => return,
+            _ if self.rules.checks() => return,
             "image/svg+xml" => scan::css::page(&text(), Syntax::Xml),
             _ if media_type.ends_with("javascript") || media_type.ends_with("ecmascript") => {
                 scan::script::imports(&text(), url.path())
@@ -40,18 +40,24 @@ impl LinkCollector<'_> {
         if uncounted >= MAX_LINKS {
             self.diagnostics.lose(Kind::Links, "the page has too many links; the rest were ignored");
         }
+        let is_for_copy = self.rules.reach.preset == Some(Preset::Copy);
         let mut taken = HashSet::new();
         for url in urls.filter(|url| taken.insert(self.rules.fingerprint(url.as_str()))) {
             if self.rules.reach.preset.as_ref().is_some_and(|preset| !preset.wants_asset(&url)) {
                 continue;
             }
-            if self.nofollow_page {
+            // A page of a copy needs its assets, whatever it asks of search engines.
+            if self.nofollow_page && !is_for_copy {
                 self.nofollow(url.as_str());
             } else if self.follow.only.is_some() {
                 self.withhold(url.as_str(), SkipReason::FollowOnly);
             } else {
                 self.take(url.as_str(), self.source.asset(url.as_str()));
             }
+        }
+        if is_for_copy {
+            // Of two messages for one URL, the first counts.
+            self.outlinks.sort_by_key(|message| std::cmp::Reverse(message.priority));
         }
     }
 }

@@ -1,0 +1,102 @@
+//! The time that `check` may lose to a host of another site, whose trouble is not the user's to wait for. A pure core.
+
+use std::{num::NonZeroUsize, sync::Arc};
+
+use lru::LruCache;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    links::rules::{LinkRules, Source},
+    model::task::LeasedTask,
+    politeness::FetchResult,
+};
+
+const BUDGET_MS: u64 = 20_000;
+/// The least that a failure costs, for the waits that follow it. An answer earns as much back.
+const FAILURE_MS: u64 = 5_000;
+const MAX_HOSTS: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
+
+#[derive(Debug)]
+pub(crate) struct OutsideHosts {
+    rules: Arc<LinkRules>,
+    /// By the hash of the host's key.
+    hosts: LruCache<u64, Account>,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    lost_ms: u64,
+    /// When its latest request started.
+    started_ms: u64,
+}
+
+impl Account {
+    /// `imposed_ms` is the delay that the host has asked for, beyond the user's.
+    fn add(&mut self, result: FetchResult, imposed_ms: u64, now: u64) {
+        let took_ms = now.saturating_sub(self.started_ms);
+        self.lost_ms = match result {
+            FetchResult::Abandoned => return,
+            FetchResult::Failed => self.lost_ms + took_ms.max(FAILURE_MS),
+            FetchResult::Response { status: 403 | 429 | 500.., retry_after_ms } => {
+                self.lost_ms.saturating_add(retry_after_ms.unwrap_or(0).max(took_ms).max(FAILURE_MS))
+            }
+            FetchResult::Response { .. } => (self.lost_ms + took_ms.max(imposed_ms)).saturating_sub(FAILURE_MS),
+        };
+    }
+
+    fn is_spent(&self) -> bool {
+        self.lost_ms >= BUDGET_MS
+    }
+}
+
+impl OutsideHosts {
+    pub(crate) fn new(rules: Arc<LinkRules>) -> Self {
+        Self { rules, hosts: LruCache::sparse(MAX_HOSTS) }
+    }
+
+    /// Notes a request for `work`, or for its robots.txt.
+    pub(super) fn on_start(&mut self, key: &[u8], work: &LeasedTask, now: u64) {
+        if Source::new(&self.rules, work, now).is_on_other_site() {
+            self.hosts.get_or_insert_mut(xxh3_64(key), Account::default).started_ms = now;
+        }
+    }
+
+    /// Returns whether the host has used up its budget.
+    pub(super) fn on_result(&mut self, key: &[u8], result: FetchResult, imposed_ms: u64, now: u64) -> bool {
+        let Some(account) = self.hosts.get_mut(&xxh3_64(key)) else { return false };
+        if !account.is_spent() {
+            account.add(result, imposed_ms, now);
+        }
+        account.is_spent()
+    }
+
+    pub(super) fn is_spent(&self, key: &[u8]) -> bool {
+        self.hosts.peek(&xxh3_64(key)).is_some_and(Account::is_spent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_that_keeps_costing_time_is_given_up() {
+        let answer = |status, seconds: u64| FetchResult::Response { status, retry_after_ms: Some(seconds * 1_000) };
+        for (results, took_ms, imposed_ms, requests) in [
+            (vec![answer(429, 3_600)], 0, 0, Some(1)),
+            (vec![answer(503, 0)], 0, 0, Some(4)),
+            (vec![FetchResult::Failed], 20_000, 0, Some(1)),
+            (vec![answer(200, 0)], 15_000, 0, Some(2)),
+            (vec![answer(200, 0)], 0, 30_000, Some(1)),
+            (vec![answer(200, 0), answer(404, 0)], 2_000, 2_000, None),
+            (vec![answer(200, 0), answer(429, 2)], 0, 0, None),
+        ] {
+            let mut account = Account::default();
+            let spent_at = results.iter().cycle().take(100).position(|result| {
+                account.add(*result, imposed_ms, took_ms);
+                account.is_spent()
+            });
+            assert_eq!(spent_at.map(|at| at + 1), requests, "{results:?}");
+        }
+    }
+}
