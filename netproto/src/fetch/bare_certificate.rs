@@ -61,7 +61,8 @@ fn has_signed<'a>(
 impl Verifier {
     fn is_issued(&self, certificate: &Certificate, now: UnixTime) -> bool {
         let fields = certificate.tbs_certificate();
-        let (Ok(signed), Ok(method)) = (fields.to_der(), identifier(certificate.signature_algorithm())) else {
+        let (Ok(signed), Ok(method)) = (fields.to_der(), identifier(certificate.signature_algorithm()))
+        else {
             return false;
         };
         for authority in &self.authorities {
@@ -89,7 +90,12 @@ impl Verifier {
             return Err(error);
         };
         let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        if !has_signed(&certificate, of_scheme.flat_map(|(_, algorithms)| *algorithms), message, signed.signature()) {
+        if !has_signed(
+            &certificate,
+            of_scheme.flat_map(|(_, algorithms)| *algorithms),
+            message,
+            signed.signature(),
+        ) {
             return Err(CertificateError::BadSignature.into());
         }
         Ok(HandshakeSignatureValid::assertion())
@@ -112,7 +118,9 @@ impl ServerCertVerifier for Verifier {
         match trust::verify_pinned(end_entity, name, now) {
             Ok(()) => Ok(ServerCertVerified::assertion()),
             // webpki's complaint about the version would hide the cause.
-            Err(Error::InvalidCertificate(CertificateError::Other(_))) => Err(CertificateError::NotValidForName.into()),
+            Err(Error::InvalidCertificate(CertificateError::Other(_))) => {
+                Err(CertificateError::NotValidForName.into())
+            }
             Err(error) => Err(error),
         }
     }

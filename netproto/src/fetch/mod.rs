@@ -24,9 +24,9 @@
 
 mod address_limit;
 pub mod alt_svc;
+mod bare_certificate;
 mod body;
 mod budget;
-mod bare_certificate;
 mod client_identity;
 mod config;
 pub mod cookies;

@@ -153,10 +153,15 @@ struct Verifier {
 }
 
 impl Verifier {
-    fn new(trust: Trust, provider: &Arc<CryptoProvider>, downloaded: Arc<Intermediates>) -> Result<Self, ConfigError> {
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::clone(provider))
-            .build()
-            .map_err(|error| ConfigError::Tls(error.to_string()))?;
+    fn new(
+        trust: Trust,
+        provider: &Arc<CryptoProvider>,
+        downloaded: Arc<Intermediates>,
+    ) -> Result<Self, ConfigError> {
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(Arc::clone(&trust.roots), Arc::clone(provider))
+                .build()
+                .map_err(|error| ConfigError::Tls(error.to_string()))?;
         Ok(Self { verifier, trust, downloaded })
     }
 

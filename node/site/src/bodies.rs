@@ -63,7 +63,8 @@ impl Bodies {
     }
 
     fn frame(&self, name: &str) -> io::Result<Vec<u8>> {
-        let (pack, &(place, length)) = self.pack.as_ref().zip(self.frames.get(name)).ok_or(ErrorKind::NotFound)?;
+        let (pack, &(place, length)) =
+            self.pack.as_ref().zip(self.frames.get(name)).ok_or(ErrorKind::NotFound)?;
         let mut frame = vec![0; length as usize];
         pack.read_exact_at(&mut frame, place)?;
         Ok(frame)
@@ -134,7 +135,11 @@ fn append(pack: &mut BufWriter<File>, name: &str, frame: &[u8]) -> io::Result<()
     pack.write_all(frame)
 }
 
-fn worth_packing(path: &Path, name: &str, compressor: &mut zstd::bulk::Compressor<'_>) -> io::Result<Option<Vec<u8>>> {
+fn worth_packing(
+    path: &Path,
+    name: &str,
+    compressor: &mut zstd::bulk::Compressor<'_>,
+) -> io::Result<Option<Vec<u8>>> {
     let mut file = File::open(path)?;
     if file.metadata()?.len() > MAX_PACKED_BYTES {
         return Ok(None);

@@ -1,9 +1,6 @@
 //! What the rounds of a crawl have found at each URL.
 
-use std::{
-    collections::BTreeMap,
-    path::Path,
-};
+use std::{collections::BTreeMap, path::Path};
 
 use dolomedes_document::url::{CanonicalRules, canonicalize};
 use dolomedes_recrawl::copy::Notices;

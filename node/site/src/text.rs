@@ -26,10 +26,9 @@ impl Text {
             "css" => None,
             _ => return Ok(None),
         };
-        let bytes = index
-            .bodies
-            .read(body.file.as_deref().unwrap_or_default())
-            .with_context(|| format!("cannot read the stored body of {}; pass --fresh to start over", body.url))?;
+        let bytes = index.bodies.read(body.file.as_deref().unwrap_or_default()).with_context(|| {
+            format!("cannot read the stored body of {}; pass --fresh to start over", body.url)
+        })?;
         Ok(Some(Self::new(&bytes, syntax, body.charset.as_deref(), &body.url)))
     }
 
@@ -42,7 +41,12 @@ impl Text {
             base = scan::resolve::base_of(&page, url);
             refresh = page.refresh.map(|refresh| refresh.href.into_owned());
         }
-        Self { decoded: Decoded { text: text.into_owned().into(), encoding, source, replaced }, syntax, base, refresh }
+        Self {
+            decoded: Decoded { text: text.into_owned().into(), encoding, source, replaced },
+            syntax,
+            base,
+            refresh,
+        }
     }
 
     pub(crate) fn resolve(&self, reference: &str) -> Result<Url, url::ParseError> {
@@ -53,7 +57,10 @@ impl Text {
     fn scan(&self, with_links: bool) -> Vec<String> {
         let text = &self.decoded.text;
         let Some(syntax) = self.syntax else { return css::style_sheet(text) };
-        let page = scan::scan(text, &ScanOptions { syntax, assets: true, max_links: usize::MAX, ..ScanOptions::default() });
+        let page = scan::scan(
+            text,
+            &ScanOptions { syntax, assets: true, max_links: usize::MAX, ..ScanOptions::default() },
+        );
         let mut all = css::page(text, syntax);
         let links = page.links.into_iter().filter(|link| with_links || link.kind.is_asset());
         all.extend(links.map(|link| link.href.into_owned()));
@@ -82,7 +89,9 @@ impl Text {
             for (at, _) in text.match_indices(&written).filter(|_| !written.is_empty()) {
                 let before = text[..at].trim_end().chars().next_back();
                 let after = text[at + written.len()..].chars().next();
-                if before.is_some_and(|it| "\"'=(,".contains(it)) && after.is_none_or(|it| it.is_whitespace() || "\"')>,".contains(it)) {
+                if before.is_some_and(|it| "\"'=(,".contains(it))
+                    && after.is_none_or(|it| it.is_whitespace() || "\"')>,".contains(it))
+                {
                     places.push(at);
                 }
             }

@@ -33,7 +33,9 @@ pub(super) fn refuse(arguments: &[String]) -> Result<(), Usage> {
             )));
         }
         if !argument.contains("://") && Path::new(argument).is_dir() {
-            dolomedes_telemetry::notice!("note: `{argument}` is read as https://{argument}, although a directory has that name");
+            dolomedes_telemetry::notice!(
+                "note: `{argument}` is read as https://{argument}, although a directory has that name"
+            );
         }
     }
     Ok(())

@@ -121,7 +121,9 @@ impl Signer {
         // The server checks the name that it is asked for.
         let mut asked = url.clone();
         if let Some(host) = headers.get(http::header::HOST) {
-            asked = format!("{}://{}", url.scheme(), host.to_str()?).parse().context("the Host header is invalid")?;
+            asked = format!("{}://{}", url.scheme(), host.to_str()?)
+                .parse()
+                .context("the Host header is invalid")?;
         }
         let covered = [(r#""@authority""#, authority(&asked)), (component, &agent)];
         let [input, signature] = self.signature(&covered, now, LIFETIME_SECONDS, "web-bot-auth")?;

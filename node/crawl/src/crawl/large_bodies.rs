@@ -57,7 +57,12 @@ impl LargeBodies {
         } else {
             Reads::Links
         };
-        Some(Streaming { spool: self.spool.clone(), reads, is_stored: self.are_all_stored || is_download, is_cut: self.are_cut })
+        Some(Streaming {
+            spool: self.spool.clone(),
+            reads,
+            is_stored: self.are_all_stored || is_download,
+            is_cut: self.are_cut,
+        })
     }
 
     /// Moves a large body out of `response` and the file in `extras`, and into the record's attachment.
@@ -74,7 +79,12 @@ impl LargeBodies {
             return Ok(());
         }
         if body.is_none() && response.body.len() > MAX_INLINE_BYTES {
-            let streaming = Streaming { spool: self.spool.clone(), reads: Reads::Nothing, is_stored: true, is_cut: false };
+            let streaming = Streaming {
+                spool: self.spool.clone(),
+                reads: Reads::Nothing,
+                is_stored: true,
+                is_cut: false,
+            };
             body = Some(StreamedBody::create(&streaming, &response.body)?);
         }
         let Some((body, file)) = body.and_then(|body| body.into_attachment()) else { return Ok(()) };

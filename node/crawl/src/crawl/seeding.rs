@@ -13,7 +13,12 @@ use crate::{
     config::CrawlConfig,
     frontier::Frontier,
     links::rules::scope_seeds,
-    model::{job::JOB, omission::Omission, shortfall::Kind, task::{self, Details, Task}},
+    model::{
+        job::JOB,
+        omission::Omission,
+        shortfall::Kind,
+        task::{self, Details, Task},
+    },
     seeds::{
         SeedLine, SeedReader,
         sites::{self, SiteHasher, Sites},
@@ -70,7 +75,8 @@ pub(super) async fn add_seeds(
             let Ok(mut message) = message(link.clone()) else { continue };
             let url = canonicalize(link.clone(), &canonical)?;
             let task = Task { referrer: config.job.seeds.first().cloned(), ..Task::page(url.to_string(), 1) };
-            message.payload = task.encode_with(&Details::new(task::spelling(link, &url), &Default::default())).into();
+            message.payload =
+                task.encode_with(&Details::new(task::spelling(link, &url), &Default::default())).into();
             messages.push(message);
         }
         enqueue(frontier, attached.queue, messages, |_| {}).await?;

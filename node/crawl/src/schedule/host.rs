@@ -207,7 +207,9 @@ impl Host {
         {
             return Some(NotRequested::HostUnreachable);
         }
-        if self.is_written_off || self.needs_probe() && self.session.breaker.is_given_up(&self.rejection_rules, now) {
+        if self.is_written_off
+            || self.needs_probe() && self.session.breaker.is_given_up(&self.rejection_rules, now)
+        {
             return Some(NotRequested::HostBlocked);
         }
         let Robots::Known(verdict) = &self.robots else { return None };

@@ -40,7 +40,9 @@ impl Account {
             FetchResult::Response { status: 403 | 429 | 500.., retry_after_ms } => {
                 self.lost_ms.saturating_add(retry_after_ms.unwrap_or(0).max(took_ms).max(FAILURE_MS))
             }
-            FetchResult::Response { .. } => (self.lost_ms + took_ms.max(imposed_ms)).saturating_sub(FAILURE_MS),
+            FetchResult::Response { .. } => {
+                (self.lost_ms + took_ms.max(imposed_ms)).saturating_sub(FAILURE_MS)
+            }
         };
     }
 
@@ -81,7 +83,8 @@ mod tests {
 
     #[test]
     fn only_a_host_that_keeps_costing_time_is_given_up() {
-        let answer = |status, seconds: u64| FetchResult::Response { status, retry_after_ms: Some(seconds * 1_000) };
+        let answer =
+            |status, seconds: u64| FetchResult::Response { status, retry_after_ms: Some(seconds * 1_000) };
         for (results, took_ms, imposed_ms, requests) in [
             (vec![answer(429, 3_600)], 0, 0, Some(1)),
             (vec![answer(503, 0)], 0, 0, Some(4)),

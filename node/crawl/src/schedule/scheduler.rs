@@ -46,7 +46,6 @@ use super::{
 };
 use crate::{
     links::retired::Retired,
-    schedule::outside::OutsideHosts,
     model::{
         bottleneck::Bottleneck,
         error_code::NotRequested,
@@ -54,6 +53,7 @@ use crate::{
     },
     politeness::{BreakerState, FetchResult, PolitenessRules, RejectionRules},
     robots::RobotsVerdict,
+    schedule::outside::OutsideHosts,
 };
 
 /// Default lease TTL. Leases are renewed at half of it.

@@ -81,7 +81,8 @@ fn check_sizes(file: &[u8]) -> anyhow::Result<()> {
             None if name.contains("sheet") => MAX_SHEET_BYTES,
             None => continue,
         };
-        let size = io::copy(&mut part.take(limit as u64 + 1), &mut io::sink()).context("the workbook is damaged; save it again")?;
+        let size = io::copy(&mut part.take(limit as u64 + 1), &mut io::sink())
+            .context("the workbook is damaged; save it again")?;
         ensure!(size <= limit as u64, TOO_LARGE);
     }
     Ok(())

@@ -28,7 +28,10 @@ pub(super) fn reservation(file: &[u8]) -> Option<&'static str> {
 
     // It is an element, an attribute, or the name of a `meta` element.
     static VALUE: LazyLock<Option<Regex>> = LazyLock::new(|| {
-        Regex::new(r#"(?-u):reservation(?:(?:["']\s+content)?\s*=\s*["']|(?:["'\s][^<>]*)?>)\s*([01])\s*["'<]"#).ok()
+        Regex::new(
+            r#"(?-u):reservation(?:(?:["']\s+content)?\s*=\s*["']|(?:["'\s][^<>]*)?>)\s*([01])\s*["'<]"#,
+        )
+        .ok()
     });
     if find(&metadata, NAMESPACE).or_else(|| find(&metadata, b"tdm:reservation")).is_none() {
         return None;
@@ -80,7 +83,8 @@ mod tests {
     use super::*;
 
     fn pdf(data: &[u8]) -> Vec<u8> {
-        [b"%PDF-1.7 <</Metadata 2 0 R>> endobj 2 0 obj <</Type/Metadata>>stream\r\n", data, b"\nendstream"].concat()
+        [b"%PDF-1.7 <</Metadata 2 0 R>> endobj 2 0 obj <</Type/Metadata>>stream\r\n", data, b"\nendstream"]
+            .concat()
     }
 
     fn epub(package: &str) -> Vec<u8> {

@@ -47,7 +47,8 @@ impl<'a> Grid<'a> {
 
     /// Whether the first row names the columns.
     pub(super) fn has_header(&self) -> bool {
-        let is_header = |cell: &usize| tag(self.cells[*cell].value()) == "th" || !self.cells[*cell].has_children();
+        let is_header =
+            |cell: &usize| tag(self.cells[*cell].value()) == "th" || !self.cells[*cell].has_children();
         self.head_rows > 0 || self.rows.first().is_some_and(|row| row.iter().flatten().all(is_header))
     }
 
@@ -91,9 +92,9 @@ impl<'a> Grid<'a> {
                 return None;
             }
             let height = match span(cell.value(), "rowspan") {
-0 => usize::MAX,
-rows => rows,
-};
+                0 => usize::MAX,
+                rows => rows,
+            };
             for covered in self.rows[at..].iter_mut().take(height) {
                 // Spans can overlap, so the number of places does not bound this.
                 work.spend(end - column.min(covered.len())).ok()?;

@@ -50,8 +50,9 @@ pub fn nth(page: &Page<'_>, number: usize) -> Result<Table, String> {
 }
 
 fn read(table: Ref<'_>) -> Result<Table, String> {
-    let too_large =
-        || format!("the table has over {MAX_COLUMNS} columns or {} MiB; read it with --rules", MAX_BYTES >> 20);
+    let too_large = || {
+        format!("the table has over {MAX_COLUMNS} columns or {} MiB; read it with --rules", MAX_BYTES >> 20)
+    };
     let mut view = View::of(table);
     for node in table.descendants().skip(1) {
         // A cell that is only invisible keeps its place.
@@ -79,7 +80,9 @@ fn read(table: Ref<'_>) -> Result<Table, String> {
             return Err(too_large());
         }
         let cells = Vec::from_iter(cells.map(str::to_owned));
-        if number < grid.head_rows || rows.is_empty() && names_columns(&grid, row, &texts, !headings.is_empty()) {
+        if number < grid.head_rows
+            || rows.is_empty() && names_columns(&grid, row, &texts, !headings.is_empty())
+        {
             headings.push(cells);
         } else if cells.iter().any(|cell| !cell.is_empty()) {
             rows.push(cells);
@@ -148,7 +151,8 @@ mod tests {
             let page = scraper::Html::parse_document(&format!("<table>{html}</table>"));
             let table = page.tree.root().descendants().find(|it| tag(it.value()) == "table").unwrap();
             let table = read(table).unwrap();
-            let lines = Vec::from_iter([&table.columns].into_iter().chain(&table.rows).map(|row| row.join(",")));
+            let lines =
+                Vec::from_iter([&table.columns].into_iter().chain(&table.rows).map(|row| row.join(",")));
             assert_eq!((&*lines.join(" "), table.hidden_rows), (expected, hidden_rows), "{html}");
         }
     }

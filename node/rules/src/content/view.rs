@@ -109,12 +109,14 @@ pub(crate) fn is_hidden(node: Ref<'_>) -> bool {
 
 /// Whether its style leaves it no place on the page.
 pub(super) fn is_undisplayed(node: &Node) -> bool {
-    attribute(node, "style").is_some_and(|style| style.replace(' ', "").to_ascii_lowercase().contains("display:none"))
+    attribute(node, "style")
+        .is_some_and(|style| style.replace(' ', "").to_ascii_lowercase().contains("display:none"))
 }
 
 /// Hidden text in a cell. Elsewhere, a script may show such text, so it stays.
 fn is_sort_key(node: Ref<'_>) -> bool {
-    is_undisplayed(node.value()) && node.ancestors().take(2).any(|it| matches!(super::tag(it.value()), "td" | "th"))
+    is_undisplayed(node.value())
+        && node.ancestors().take(2).any(|it| matches!(super::tag(it.value()), "td" | "th"))
 }
 
 /// The sign that links to its own heading. Sites show it only under the pointer.

@@ -6,7 +6,10 @@ use super::{
     outline::{Rule, quote, split_css},
     trial::with_root,
 };
-use crate::{Page, content::{grid, tag}};
+use crate::{
+    Page,
+    content::{grid, tag},
+};
 
 fn span(cell: Element<'_>) -> usize {
     grid::span(cell.value(), "rowspan")

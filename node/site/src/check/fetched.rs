@@ -7,7 +7,8 @@ use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
-    Fault, Findings, MAX_REFRESHES, Report, Silenced, Verdict, anchor_names, fault, missing_anchor, not_requested, web_target,
+    Fault, Findings, MAX_REFRESHES, Report, Silenced, Verdict, anchor_names, fault, missing_anchor,
+    not_requested, web_target,
 };
 use crate::{
     Progress,
@@ -29,7 +30,11 @@ fn anchor(page: &Entry, name: &str) -> u64 {
 }
 
 /// Checks the output of a crawl under the preset for it.
-pub fn run<'i>(index: &'i Index, silenced: &'i Silenced, progress: Progress<'_>) -> anyhow::Result<Findings<'i>> {
+pub fn run<'i>(
+    index: &'i Index,
+    silenced: &'i Silenced,
+    progress: Progress<'_>,
+) -> anyhow::Result<Findings<'i>> {
     let checker = Checker::new(index, silenced)?;
     let mut report = Report::default();
     let mut pages = 0;
@@ -89,9 +94,12 @@ impl<'i> Checker<'i> {
 
     pub(super) fn judge(&self, link: &Url) -> Option<Fault<'i>> {
         let chain = Vec::from_iter(self.index.chain(link));
-        let (Some(first), Some(&last)) = (chain.first(), chain.last()) else { return Some(not_requested(link)) };
+        let (Some(first), Some(&last)) = (chain.first(), chain.last()) else {
+            return Some(not_requested(link));
+        };
         if let Some(error) = &last.error {
-            if last.status.is_some_and(|status| self.silenced.statuses.iter().any(|it| it.contains(&status))) {
+            if last.status.is_some_and(|status| self.silenced.statuses.iter().any(|it| it.contains(&status)))
+            {
                 return None;
             }
             let mut cause = cause(last, error);
@@ -105,7 +113,12 @@ impl<'i> Checker<'i> {
             if !is_loop {
                 return Some(not_requested(link));
             }
-            return Some(fault(Verdict::Broken, &first.url, "redirect_loop", "the redirects never reach a page"));
+            return Some(fault(
+                Verdict::Broken,
+                &first.url,
+                "redirect_loop",
+                "the redirects never reach a page",
+            ));
         }
 
         let names = anchor_names(link)?;

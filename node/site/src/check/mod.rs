@@ -83,7 +83,12 @@ fn fault<'i>(verdict: Verdict, url: &str, error: &'i str, cause: &str) -> Fault<
 }
 
 fn not_requested<'i>(link: &Url) -> Fault<'i> {
-    fault(Verdict::Skipped, &dolomedes_document::url::action::without_tokens(link), "skipped", "it was not requested")
+    fault(
+        Verdict::Skipped,
+        &dolomedes_document::url::action::without_tokens(link),
+        "skipped",
+        "it was not requested",
+    )
 }
 
 fn missing_anchor<'i>(verdict: Verdict, page: &str, name: &str) -> Fault<'i> {
@@ -92,8 +97,9 @@ fn missing_anchor<'i>(verdict: Verdict, page: &str, name: &str) -> Fault<'i> {
 
 /// The target of a reference if it can be requested, or else what to say about it.
 fn web_target<'i>(reference: &str, resolved: Result<Url, url::ParseError>) -> Result<Url, Option<Fault<'i>>> {
-    let url = resolved
-        .map_err(|error| fault(Verdict::Broken, reference, "invalid_url", &format!("it is not a URL: {error}")))?;
+    let mut url = resolved.map_err(|error| {
+        fault(Verdict::Broken, reference, "invalid_url", &format!("it is not a URL: {error}"))
+    })?;
     let (verdict, cause) = match url.scheme() {
         "http" | "https" => return Ok(url),
         "data" | "about" | "blob" => return Err(None),
@@ -103,7 +109,9 @@ fn web_target<'i>(reference: &str, resolved: Result<Url, url::ParseError>) -> Re
         }
         _ => (Verdict::Skipped, "only http and https are checked"),
     };
-    let shown = dolomedes_document::url::action::without_tokens(&url);
+    // A login or a query may be a secret.
+    let _ = url.set_password(None);
+    let shown = &url[..url::Position::AfterPath];
     Err(Some(fault(verdict, &shown[..shown.floor_char_boundary(MAX_SHOWN)], "scheme", cause)))
 }
 
@@ -111,7 +119,11 @@ fn web_target<'i>(reference: &str, resolved: Result<Url, url::ParseError>) -> Re
 fn anchor_names(link: &Url) -> Option<[String; 2]> {
     // A browser scrolls to the top or to a text, and a script reads a route or parameters.
     let written = link.fragment()?.split(":~:").next()?;
-    if written.is_empty() || written.eq_ignore_ascii_case("top") || written.starts_with(['/', '!']) || written.contains('=') {
+    if written.is_empty()
+        || written.eq_ignore_ascii_case("top")
+        || written.starts_with(['/', '!'])
+        || written.contains('=')
+    {
         return None;
     }
     Some([written.to_owned(), percent_decode_str(written).decode_utf8_lossy().into_owned()])
@@ -133,7 +145,11 @@ impl<'i> Report<'i> {
             match verdict {
                 Verdict::Skipped => findings.skipped.push(link),
                 _ if silenced.patterns.is_match_text(&url) => {
-                    findings.skipped.push(Link { error: "excluded", cause: "it matches --exclude".to_owned(), ..link });
+                    findings.skipped.push(Link {
+                        error: "excluded",
+                        cause: "it matches --exclude".to_owned(),
+                        ..link
+                    });
                 }
                 Verdict::Broken => findings.broken.push(link),
                 Verdict::Unverified => findings.unverified.push(link),

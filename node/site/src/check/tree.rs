@@ -16,8 +16,8 @@ use rayon::prelude::*;
 use url::{Position, Url};
 
 use super::{
-    Fault, Findings, MAX_REFRESHES, Report, Silenced, Verdict, anchor_names, fault, fetched::Checker, missing_anchor,
-    not_requested, web_target,
+    Fault, Findings, MAX_REFRESHES, Report, Silenced, Verdict, anchor_names, fault, fetched::Checker,
+    missing_anchor, not_requested, web_target,
 };
 use crate::{Index, Progress, text::Text};
 
@@ -91,9 +91,9 @@ impl Layout {
     }
 
     fn url_of(&self, file: &Path) -> anyhow::Result<Url> {
-        let below = file
-            .strip_prefix(&self.root)
-            .with_context(|| format!("`{}` is outside `{}`; pass --root-dir", file.display(), self.root.display()))?;
+        let below = file.strip_prefix(&self.root).with_context(|| {
+            format!("`{}` is outside `{}`; pass --root-dir", file.display(), self.root.display())
+        })?;
         Ok(self.base.join(&format!("./{}", percent_encode(below.as_os_str().as_bytes(), IN_NAMES)))?)
     }
 
@@ -144,7 +144,11 @@ impl Layout {
         File::open(file)
             .and_then(|it| it.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
             .with_context(|| format!("cannot read `{}`", file.display()))?;
-        ensure!(bytes.len() as u64 <= MAX_FILE_BYTES, "`{}` is over 256 MiB; leave it out with --exclude", file.display());
+        ensure!(
+            bytes.len() as u64 <= MAX_FILE_BYTES,
+            "`{}` is over 256 MiB; leave it out with --exclude",
+            file.display()
+        );
         Ok(Text::new(&bytes, syntax_of(file), None, &self.url_of(file)?))
     }
 
@@ -168,7 +172,8 @@ impl Layout {
         let file = match self.file_at(below) {
             Ok(file) => file,
             Err(cause) => {
-                let missing = |link: &&'u Url| (*link, fault(Verdict::Broken, self.shown(link), "missing_file", cause));
+                let missing =
+                    |link: &&'u Url| (*link, fault(Verdict::Broken, self.shown(link), "missing_file", cause));
                 return Ok(links.iter().map(missing).collect());
             }
         };
@@ -178,7 +183,9 @@ impl Layout {
             && let Some(anchors) = self.anchors(file)?
         {
             for link in links {
-                if let Some(names) = anchor_names(link).filter(|names| !names.iter().any(|it| anchors.contains(it))) {
+                if let Some(names) =
+                    anchor_names(link).filter(|names| !names.iter().any(|it| anchors.contains(it)))
+                {
                     faults.push((*link, missing_anchor(Verdict::Broken, self.shown(link), &names[0])));
                 }
             }
@@ -189,13 +196,19 @@ impl Layout {
 
 impl Tree {
     /// Reads the pages at or below `paths`, which are absolute, and the style sheets that they use.
-    pub fn read(layout: Layout, paths: &[PathBuf], silenced: &Silenced, progress: Progress<'_>) -> anyhow::Result<Self> {
+    pub fn read(
+        layout: Layout,
+        paths: &[PathBuf],
+        silenced: &Silenced,
+        progress: Progress<'_>,
+    ) -> anyhow::Result<Self> {
         let mut unread = Vec::new();
         let mut directories = HashSet::new();
         for path in paths {
             find_pages(path, &mut directories, &mut unread)?;
         }
-        let mut tree = Self { layout, files: Vec::new(), pages: 0, links: BTreeMap::new(), others: Vec::new() };
+        let mut tree =
+            Self { layout, files: Vec::new(), pages: 0, links: BTreeMap::new(), others: Vec::new() };
         let mut taken = HashSet::new();
         let mut links = HashMap::<Url, Vec<usize>>::new();
         let here = std::env::current_dir().unwrap_or_default();
@@ -229,7 +242,11 @@ impl Tree {
                 }
                 tree.pages += u64::from(syntax_of(&file).is_some());
                 progress(tree.pages);
-                let name = file.strip_prefix(&here).unwrap_or(&file).to_string_lossy().replace(char::is_control, " ");
+                let name = file
+                    .strip_prefix(&here)
+                    .unwrap_or(&file)
+                    .to_string_lossy()
+                    .replace(char::is_control, " ");
                 tree.files.push((file, name));
             }
         }
@@ -248,7 +265,8 @@ impl Tree {
 
     /// The links that only a request can check.
     pub fn outside_links(&self) -> Vec<Url> {
-        let mut links = Vec::from_iter(self.links.keys().filter(|url| self.layout.below(url).is_none()).cloned());
+        let mut links =
+            Vec::from_iter(self.links.keys().filter(|url| self.layout.below(url).is_none()).cloned());
         for link in &mut links {
             link.set_fragment(None);
         }
@@ -257,7 +275,11 @@ impl Tree {
     }
 
     /// `outside` is the crawl of the [outside links](Self::outside_links).
-    pub fn check<'i>(&'i self, outside: Option<&'i Index>, silenced: &'i Silenced) -> anyhow::Result<Findings<'i>> {
+    pub fn check<'i>(
+        &'i self,
+        outside: Option<&'i Index>,
+        silenced: &'i Silenced,
+    ) -> anyhow::Result<Findings<'i>> {
         let checker = outside.map(|index| Checker::new(index, silenced)).transpose()?;
         let mut faults = HashMap::new();
         let mut by_path = BTreeMap::<&str, Vec<&Url>>::new();
@@ -306,7 +328,9 @@ impl Tree {
             }
             anyhow::Ok(places)
         };
-        for (fault, name, lines) in with_faults.par_iter().map(locate).collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten() {
+        for (fault, name, lines) in
+            with_faults.par_iter().map(locate).collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten()
+        {
             report.add(fault.clone()).lines.entry(name).or_default().extend(lines);
         }
         Ok(report.finish(self.pages, self.links.len(), silenced))

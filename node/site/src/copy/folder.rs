@@ -201,7 +201,8 @@ impl Folder {
         match content {
             Content::Bytes(bytes) => fs::write(&staged, bytes)?,
             // Two files of the copy must not share a body, or an edit would change both.
-            Content::File(source) if source.metadata()?.nlink() == 1 && fs::hard_link(source, &staged).is_ok() => {}
+            Content::File(source)
+                if source.metadata()?.nlink() == 1 && fs::hard_link(source, &staged).is_ok() => {}
             Content::File(source) => _ = fs::copy(source, &staged)?,
         }
         let target = self.root.join(path);

@@ -91,7 +91,14 @@ pub fn update(
     let (pages, owners) = choose(index, folder)?;
     let has_live_seed = index.entries.values().any(|entry| entry.is_seed && entry.is_live());
     let guard = Guard::new(has_live_seed, pages.iter().map(|(entry, _)| entry.observation));
-    let mut copier = Copier { index, is_sound: guard.is_sound(), folder, owners, linked: HashSet::new(), unfetched: BTreeSet::new() };
+    let mut copier = Copier {
+        index,
+        is_sound: guard.is_sound(),
+        folder,
+        owners,
+        linked: HashSet::new(),
+        unfetched: BTreeSet::new(),
+    };
     let mut update = Update { is_outage: guard.is_outage(), ..Update::default() };
     let mut contents = String::new();
     let mut gone = Vec::new();
@@ -153,7 +160,8 @@ pub fn update(
     update.disallowed = disallowed.map(|entry| entry.url.clone()).collect();
 
     folder.sync()?;
-    let needed = HashSet::from_iter(index.entries.values().filter_map(|entry| entry.body.as_ref()?.file.as_deref()));
+    let needed =
+        HashSet::from_iter(index.entries.values().filter_map(|entry| entry.body.as_ref()?.file.as_deref()));
     index.bodies.pack(is_complete.then_some(&needed)).context("cannot compress the stored bodies")?;
     Ok(update)
 }
@@ -264,7 +272,9 @@ impl<'a> Copier<'a> {
             let Ok(mut url) = text.resolve(&reference) else { continue };
             url.set_fragment(None);
             let last = self.index.chain(&url).last();
-            if matches!(url.scheme(), "http" | "https") && last.is_none_or(|it| it.redirect_to.is_some() && it.error.is_none()) {
+            if matches!(url.scheme(), "http" | "https")
+                && last.is_none_or(|it| it.redirect_to.is_some() && it.error.is_none())
+            {
                 self.unfetched.insert(url);
             }
         }
@@ -282,7 +292,9 @@ impl<'a> Copier<'a> {
                 return Ok(Content::File(loose));
             }
             let bytes = self.index.bodies.read(file);
-            return Ok(Content::Bytes(bytes.context("a stored body is damaged; pass --fresh to start over")?));
+            return Ok(Content::Bytes(
+                bytes.context("a stored body is damaged; pass --fresh to start over")?,
+            ));
         };
         self.note_unfetched(&text);
 

@@ -36,7 +36,10 @@ pub(in crate::cli) const FLAGS: Flags = Flags {
         COOLDOWN_HELP,
         ("json", "Print one JSON object"),
         ("urls", "URLs (https is assumed without a scheme), or the directory or HTML files of a built site"),
-        ("exclude", "Skip the pages and links that match this regular expression, which may include a #fragment (repeatable)"),
+        (
+            "exclude",
+            "Skip the pages and links that match this regular expression, which may include a #fragment (repeatable)",
+        ),
     ],
 };
 /// The shortfalls that hide links. The others belong to one link, which is reported itself.
@@ -50,7 +53,8 @@ const HIDING: [&str; 6] = [
 ];
 
 /// The options that choose the pages of a crawl, which a site on disk has no use for.
-const ONLY_FOR_URLS: &str = "seeds scope include max-depth below-path try-sitemap render render-url render-step";
+const ONLY_FOR_URLS: &str =
+    "seeds scope include max-depth below-path try-sitemap render render-url render-step";
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct CheckArgs {
@@ -94,7 +98,9 @@ fn statuses(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
     let range = match text.split_once("..") {
         None => status(text, 0).filter(|it| *it > 0).map(|it| it..=it),
         Some((first, rest)) => {
-            let last = rest.strip_prefix('=').map_or_else(|| Some(status(rest, 1_000)? - 1), |last| status(last, 999));
+            let last = rest
+                .strip_prefix('=')
+                .map_or_else(|| Some(status(rest, 1_000)? - 1), |last| status(last, 999));
             status(first, 100).zip(last).map(|(first, last)| first..=last)
         }
     };
@@ -109,8 +115,11 @@ struct Checked<'a> {
     shortfalls: &'a [dolomedes_netproto::wire::v1::Shortfall],
 }
 
-pub(in crate::cli) fn run(CheckArgs { strict, offline, accept, on_disk, mut options, .. }: CheckArgs) -> anyhow::Result<Exit> {
-    let (paths, urls): (Vec<_>, _) = std::mem::take(&mut options.urls).into_iter().partition(|it| paths::is_path(it));
+pub(in crate::cli) fn run(
+    CheckArgs { strict, offline, accept, on_disk, mut options, .. }: CheckArgs,
+) -> anyhow::Result<Exit> {
+    let (paths, urls): (Vec<_>, _) =
+        std::mem::take(&mut options.urls).into_iter().partition(|it| paths::is_path(it));
     options.urls = urls;
     let mut site = None;
     if !paths.is_empty() {
@@ -118,7 +127,10 @@ pub(in crate::cli) fn run(CheckArgs { strict, offline, accept, on_disk, mut opti
         options.urls.push(layout.base.to_string());
         site = Some((layout, paths));
     } else if on_disk != OnDisk::default() {
-        return Err(Usage(anyhow!("--base-url, --root-dir and --fallback-extensions need a directory or a file")).into());
+        return Err(Usage(anyhow!(
+            "--base-url, --root-dir and --fallback-extensions need a directory or a file"
+        ))
+        .into());
     }
 
     let mut options = FLAGS.accept(options)?;
@@ -144,10 +156,12 @@ pub(in crate::cli) fn run(CheckArgs { strict, offline, accept, on_disk, mut opti
 impl OnDisk {
     /// The layout of the site, and the absolute form of `paths`.
     fn locate(self, paths: &[String]) -> anyhow::Result<(Layout, Vec<PathBuf>)> {
-        let find = |path: &Path| path.canonicalize().with_context(|| format!("cannot read `{}`", path.display()));
+        let find =
+            |path: &Path| path.canonicalize().with_context(|| format!("cannot read `{}`", path.display()));
         let mut found = Vec::new();
         for path in paths {
-            let is_page = [".html", ".htm", ".xhtml"].iter().any(|it| path.to_ascii_lowercase().ends_with(it));
+            let is_page =
+                [".html", ".htm", ".xhtml"].iter().any(|it| path.to_ascii_lowercase().ends_with(it));
             let path = find(path.as_ref())?;
             ensure!(
                 is_page || path.is_dir(),
@@ -162,13 +176,17 @@ impl OnDisk {
             (None, [only]) if only.is_dir() => only.clone(),
             (None, _) => find(".".as_ref())?,
         };
-        let extensions = self.fallback_extensions.iter().map(|it| it.trim_start_matches('.').replace('/', ""));
+        let extensions =
+            self.fallback_extensions.iter().map(|it| it.trim_start_matches('.').replace('/', ""));
         Ok((Layout::new(root, self.base_url, extensions.collect())?, found))
     }
 }
 
 fn refuse_for_files(options: &CrawlOptions) -> anyhow::Result<()> {
-    ensure!(options.urls.len() == 1, "give either URLs or paths; --base-url names the address of a directory");
+    ensure!(
+        options.urls.len() == 1,
+        "give either URLs or paths; --base-url names the address of a directory"
+    );
     let given = serde_json::to_value(options)?;
     if let Some(flag) = ONLY_FOR_URLS.split(' ').find(|flag| given.get(flag).is_some()) {
         bail!("--{flag} does not apply to files; leave it out, or serve the site and check its URL");
@@ -187,10 +205,20 @@ fn check_site(config: CrawlConfig, silenced: &Silenced, ending: Ending) -> anyho
     })
 }
 
-fn check_tree(tree: &Tree, mut config: CrawlConfig, silenced: &Silenced, ending: Ending) -> anyhow::Result<Exit> {
+fn check_tree(
+    tree: &Tree,
+    mut config: CrawlConfig,
+    silenced: &Silenced,
+    ending: Ending,
+) -> anyhow::Result<Exit> {
     let links = tree.outside_links();
     if config.run.reach.is_offline || links.is_empty() {
-        return ending.conclude(&tree.check(None, silenced)?, ShortfallList::default(), End::Finished, Exit::Done);
+        return ending.conclude(
+            &tree.check(None, silenced)?,
+            ShortfallList::default(),
+            End::Finished,
+            Exit::Done,
+        );
     }
 
     let rules = super::canonical_rules(&config);
@@ -198,7 +226,12 @@ fn check_tree(tree: &Tree, mut config: CrawlConfig, silenced: &Silenced, ending:
     Run::default().crawl(config, |ended| {
         let index = Index::read(&ended.summary.out, rules)?;
         let exit = if ended.summary.end == End::Stopped { ended.exit(false) } else { Exit::Done };
-        ending.conclude(&tree.check(Some(&index), silenced)?, ShortfallList::default(), ended.summary.end, exit)
+        ending.conclude(
+            &tree.check(Some(&index), silenced)?,
+            ShortfallList::default(),
+            ended.summary.end,
+            exit,
+        )
     })
 }
 
@@ -210,9 +243,19 @@ struct Ending {
 
 impl Ending {
     /// `list`, `end` and `exit` are those of the crawl.
-    fn conclude(self, findings: &Findings<'_>, mut list: ShortfallList, end: End, exit: Exit) -> anyhow::Result<Exit> {
+    fn conclude(
+        self,
+        findings: &Findings<'_>,
+        mut list: ShortfallList,
+        end: End,
+        exit: Exit,
+    ) -> anyhow::Result<Exit> {
         let is_whole = list.shortfalls.is_empty() && end == End::Finished;
-        let checked = Checked { findings, complete: is_whole && findings.unverified.is_empty(), shortfalls: &list.shortfalls };
+        let checked = Checked {
+            findings,
+            complete: is_whole && findings.unverified.is_empty(),
+            shortfalls: &list.shortfalls,
+        };
         unless_closed(print(&checked, self.is_json))?;
 
         let exit = match exit {

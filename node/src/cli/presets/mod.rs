@@ -50,7 +50,9 @@ impl Flags {
     pub(super) fn show(&self, mut arg: Arg) -> Arg {
         let Some(flag) = arg.get_long().map(str::to_owned) else {
             let own = self.helps.iter().find(|(name, _)| *name == "urls");
-            return arg.help(own.map_or("URLs (http or https); https is assumed without a scheme", |(_, help)| help));
+            return arg.help(
+                own.map_or("URLs (http or https); https is assumed without a scheme", |(_, help)| help),
+            );
         };
         if !self.takes(&arg) {
             return arg.hide(true);

@@ -92,7 +92,10 @@ impl Writer<'_> {
         let item = self.numbering.count(node);
         let label = item.as_ref().map_or("", |item| item.label.trim());
         // A label has the format of its paragraph's mark. Word hides empty paragraphs to advance a counter.
-        let mark = self.styles.chain(node).find_map(|it| find(it, "pPr/rPr/vanish").or_else(|| find(it, "rPr/vanish")));
+        let mark = self
+            .styles
+            .chain(node)
+            .find_map(|it| find(it, "pPr/rPr/vanish").or_else(|| find(it, "rPr/vanish")));
         if text.trim().is_empty() && (label.is_empty() || mark.is_some_and(is_on)) {
             return;
         }

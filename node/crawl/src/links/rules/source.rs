@@ -8,7 +8,10 @@ use dolomedes_document::url::{
     host_key::host_key,
     scope::{OutReason, SeedIndex, Verdict},
 };
-use dolomedes_raft::{command::{NewMessage, rounds::Recurring}, machine::limits::TOP_PRIORITY};
+use dolomedes_raft::{
+    command::{NewMessage, rounds::Recurring},
+    machine::limits::TOP_PRIORITY,
+};
 use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
@@ -135,7 +138,8 @@ impl<'a> Source<'a> {
 
     /// Whether this URL is on another site than those of the crawl.
     pub(crate) fn is_on_other_site(&self) -> bool {
-        !self.task.is_seed() && matches!(self.scope(self.url), Verdict::Out(OutReason::Host | OutReason::Domain))
+        !self.task.is_seed()
+            && matches!(self.scope(self.url), Verdict::Out(OutReason::Host | OutReason::Domain))
     }
 
     /// Whether `--external-links` lets a link from here leave the site. `is_redirect`: it is where this URL redirects.

@@ -170,6 +170,7 @@ impl HostScheduler {
             is_warm: false,
             last_request_ms: 0,
             timed_out_at: is_dead.then_some(0),
+            is_written_off: self.outside.as_ref().is_some_and(|outside| outside.is_spent(&grant.lease.key)),
             leaving: passes_on,
             rejected_workers: note.rejected_workers,
             run: self.run,

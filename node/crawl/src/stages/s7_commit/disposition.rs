@@ -23,7 +23,9 @@ fn parameter(header: &str, wanted: &str) -> Option<String> {
             '"' => is_quoted = !is_quoted,
             ';' if !is_quoted => parameters.push(String::new()),
             // Other backslashes are those of a Windows path.
-            '\\' if is_quoted => parameters.last_mut()?.push(characters.next_if(|it| "\"\\".contains(*it)).unwrap_or('\\')),
+            '\\' if is_quoted => {
+                parameters.last_mut()?.push(characters.next_if(|it| "\"\\".contains(*it)).unwrap_or('\\'))
+            }
             _ => parameters.last_mut()?.push(character),
         }
     }

@@ -57,7 +57,9 @@ impl Export<'_> {
                     let values = cells.iter().map(|cell| match cell {
                         Cell::Bool(value) => ValueRef::Integer((*value).into()),
                         Cell::Integer(value) => ValueRef::Integer(*value),
-                        Cell::Number(value) if value.fract() == 0.0 && value.abs() <= MAX_EXACT => ValueRef::Integer(*value as i64),
+                        Cell::Number(value) if value.fract() == 0.0 && value.abs() <= MAX_EXACT => {
+                            ValueRef::Integer(*value as i64)
+                        }
                         Cell::Number(value) => ValueRef::Real(*value),
                         Cell::Text(range) => table.text(range).into(),
                         Cell::Null | Cell::Time(_) | Cell::List(_) => ValueRef::Null,

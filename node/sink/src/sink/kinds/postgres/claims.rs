@@ -30,14 +30,16 @@ pub(super) async fn read(
                 continue;
             };
             let is_marked = comment.as_deref() == Some(FIELD_COMMENT);
-            let may_be_retyped = FIELD_TYPES.contains(&&**kind) && in_json(kind) != in_json(&sql::type_of(field));
+            let may_be_retyped =
+                FIELD_TYPES.contains(&&**kind) && in_json(kind) != in_json(&sql::type_of(field));
             if is_marked && !may_be_retyped {
                 continue;
             }
 
             let column = sql::quoted(name);
             let rows = sample(client, table, &column, &format!("{column} IS NOT NULL")).await?;
-            if may_be_retyped && rows.first().is_some_and(|(_, data)| has_type_of(&data[&field.name], field)) {
+            if may_be_retyped && rows.first().is_some_and(|(_, data)| has_type_of(&data[&field.name], field))
+            {
                 claims.retyped.insert(name.clone());
             }
             let is_ours = if rows.is_empty() {
@@ -54,7 +56,9 @@ pub(super) async fn read(
 }
 
 async fn sample(client: &Client, table: &str, column: &str, condition: &str) -> Result<Vec<Row>, Error> {
-    let query = format!("SELECT to_json({column})::text, _data::text FROM {table} WHERE {condition} LIMIT {SAMPLE_ROWS}");
+    let query = format!(
+        "SELECT to_json({column})::text, _data::text FROM {table} WHERE {condition} LIMIT {SAMPLE_ROWS}"
+    );
     let mut rows = Vec::new();
     for row in client.query_typed(&query, &[]).await? {
         let json = |at| serde_json::from_str(row.try_get(at).unwrap_or_default()).unwrap_or_default();
@@ -66,8 +70,7 @@ async fn sample(client: &Client, table: &str, column: &str, condition: &str) -> 
 /// A column without values is the field's if the rows have the field already, or if the owner has prepared it: in an empty table,
 /// or in one to which we cannot add columns.
 async fn is_meant_for(client: &Client, table: &str, column: &str, field: &Column) -> Result<bool, Error> {
-    const CAN_ALTER: &str =
-        "SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind <> 'v' AND pg_has_role(relowner, 'USAGE')";
+    const CAN_ALTER: &str = "SELECT FROM pg_class WHERE oid = to_regclass($1) AND relkind <> 'v' AND pg_has_role(relowner, 'USAGE')";
     let rows = sample(client, table, column, "true").await?;
     if rows.is_empty() || rows.iter().any(|(_, data)| data.get(&field.name).is_some()) {
         return Ok(true);
@@ -95,7 +98,8 @@ fn has_type_of(value: &Value, field: &Column) -> bool {
 /// Whether a column's value comes from that of a field. The column's type may have rounded or converted it.
 fn agrees(column: &Value, field: &Value) -> bool {
     if let (Value::Array(column), Value::Array(field)) = (column, field) {
-        return column.len() == field.len() && column.iter().zip(field).all(|(column, field)| agrees(column, field));
+        return column.len() == field.len()
+            && column.iter().zip(field).all(|(column, field)| agrees(column, field));
     }
     let [column, field] = [column, field].map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned));
     if let (Ok(column), Ok(field)) = (column.parse::<f64>(), field.parse::<f64>()) {

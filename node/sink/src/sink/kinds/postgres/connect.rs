@@ -109,8 +109,9 @@ impl Server {
                 Ok(connection) => return Ok(connection),
                 Err(error) => error,
             },
-            Err(error) => anyhow!(error)
-                .context("TLS failed; pass --ca-file, or add `?sslmode=prefer`, which does not check the server"),
+            Err(error) => anyhow!(error).context(
+                "TLS failed; pass --ca-file, or add `?sslmode=prefer`, which does not check the server",
+            ),
         };
         if self.security == Security::Verified {
             return Err(error);
@@ -123,7 +124,9 @@ impl Server {
     async fn dial(&self, host: &str, port: u16) -> anyhow::Result<TcpStream> {
         let stream = TcpStream::connect((host, port)).await.context(Unreachable)?;
         stream.set_nodelay(true)?;
-        self.liveness.apply(&SockRef::from(&stream)).context("a `keepalives` parameter or `tcp_user_timeout` is too large")?;
+        self.liveness
+            .apply(&SockRef::from(&stream))
+            .context("a `keepalives` parameter or `tcp_user_timeout` is too large")?;
         Ok(stream)
     }
 

@@ -273,7 +273,8 @@ impl Comparison<'_> {
         let with = |after| Load { after, ..load.clone() };
 
         // Lines that are still on their way, or that the comparison has not seen, are left to the delivery.
-        let is_ahead = format!("t._fetched_at > {} AND NOT {}", time(self.truth.settled_ms), replaces("s", "t"));
+        let is_ahead =
+            format!("t._fetched_at > {} AND NOT {}", time(self.truth.settled_ms), replaces("s", "t"));
         let keep_wrong = format!(
             "DELETE FROM {stage} WHERE _fetched_at > {}; \
              DELETE FROM {stage} s USING {name} t WHERE {of_row} AND ({is_ahead} OR {same}); \
@@ -282,8 +283,10 @@ impl Comparison<'_> {
             self.session.names.gone
         );
         let is_ours = self.begin().await?;
-        let drop_unproven =
-            format!("DELETE FROM {stage} s USING {name} t WHERE {of_row} AND NOT (t.{is_ours} OR {});", replaces("s", "t"));
+        let drop_unproven = format!(
+            "DELETE FROM {stage} s USING {name} t WHERE {of_row} AND NOT (t.{is_ours} OR {});",
+            replaces("s", "t")
+        );
 
         self.proof().claim().await?;
         let repair = with(format!(

@@ -152,7 +152,9 @@ impl Destination for Postgres {
                 None => Session::open(&self.server, &self.ca).await?,
             };
             let is_repeat = std::mem::replace(&mut self.attempted, *batch.range.end()) == *batch.range.end();
-            let rejected = session.write(batch, &self.stream, Past { is_repeat, has_pages: offset.state.has_pages }).await?;
+            let rejected = session
+                .write(batch, &self.stream, Past { is_repeat, has_pages: offset.state.has_pages })
+                .await?;
             offset.state.has_pages |= batch.tables.iter().any(|table| table.schema.rule.is_none());
             self.session = Some(session);
             Ok(rejected.into_iter().map(|(line, reason)| Rejection { line: line.into(), reason }).collect())

@@ -41,9 +41,14 @@ pub(super) struct Proof<'a> {
 impl Proof<'_> {
     /// The condition on `_fetched_at` under which a row is ours, although the job's output has no line for it.
     pub(super) async fn condition(&self) -> Result<String, Error> {
-        let query = format!("SELECT it FROM {}, unnest(filled) it WHERE $1 = ANY (filled)", self.session.names.offsets);
+        let query = format!(
+            "SELECT it FROM {}, unnest(filled) it WHERE $1 = ANY (filled)",
+            self.session.names.offsets
+        );
         let mut own = Vec::new();
-        for row in self.session.client().query_typed(&query, &[(&job_mark(self.truth.stream), Type::TEXT)]).await? {
+        for row in
+            self.session.client().query_typed(&query, &[(&job_mark(self.truth.stream), Type::TEXT)]).await?
+        {
             own.push(row.try_get(0)?);
         }
 
@@ -108,9 +113,11 @@ impl Proof<'_> {
     async fn last_foreign_ms(&self) -> Result<u64, Error> {
         let (client, offsets) = (self.session.client(), &self.session.names.offsets);
         let stream = self.truth.stream;
-        let others =
-            format!("SELECT stream, sequence, filled FROM {offsets} WHERE stream <> $1 AND $2 = ANY (filled) FOR UPDATE");
-        let is_namesake = |job: &String| *job != job_mark(stream) && job.starts_with(&format!("#{}#", stream.job));
+        let others = format!(
+            "SELECT stream, sequence, filled FROM {offsets} WHERE stream <> $1 AND $2 = ANY (filled) FOR UPDATE"
+        );
+        let is_namesake =
+            |job: &String| *job != job_mark(stream) && job.starts_with(&format!("#{}#", stream.job));
         let mut latest = 0;
         for row in client.query_typed(&others, &[(&stream.id, Type::INT8), (&self.rule, Type::TEXT)]).await? {
             let mut filled: Vec<String> = row.try_get(2)?;

@@ -120,7 +120,10 @@ impl Session {
                 parts.push((rows, true));
             } else {
                 for row in rows {
-                    rejected.push((String::from_utf8_lossy(write.line(row)).into_owned(), refusal.message().to_owned()));
+                    rejected.push((
+                        String::from_utf8_lossy(write.line(row)).into_owned(),
+                        refusal.message().to_owned(),
+                    ));
                 }
             }
         }
@@ -152,9 +155,13 @@ impl Session {
                 }
             }
             Write::Delete { statement, job, removals } => {
-                let lines = serde_json::json!(Vec::from_iter(rows.iter().map(|&row| &removals[row]))).to_string();
+                let lines =
+                    serde_json::json!(Vec::from_iter(rows.iter().map(|&row| &removals[row]))).to_string();
                 self.client().batch_execute(&begin).await?;
-                let count = self.client().execute_typed(statement, &[(job, Type::TEXT), (&lines, Type::TEXT)]).await?;
+                let count = self
+                    .client()
+                    .execute_typed(statement, &[(job, Type::TEXT), (&lines, Type::TEXT)])
+                    .await?;
                 self.client().batch_execute(END).await?;
                 Ok(count)
             }

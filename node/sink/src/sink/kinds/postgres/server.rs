@@ -39,7 +39,9 @@ pub(super) struct Liveness {
 impl Liveness {
     fn parse(parameters: &mut Parameters) -> anyhow::Result<Self> {
         let mut number = |key, default| match parameters.take(key) {
-            Some(text) => text.trim().parse::<u32>().ok().with_context(|| format!("`{key}` must be a whole number")),
+            Some(text) => {
+                text.trim().parse::<u32>().ok().with_context(|| format!("`{key}` must be a whole number"))
+            }
             None => Ok(default),
         };
         Ok(Self {

@@ -115,7 +115,8 @@ impl Session {
 
     async fn layout(&self, table: &str) -> Result<Layout, Error> {
         let plain = [(&table as _, Type::TEXT)];
-        let (columns, plain) = tokio::try_join!(self.columns(table), self.client().query_typed(sql::IS_PLAIN, &plain))?;
+        let (columns, plain) =
+            tokio::try_join!(self.columns(table), self.client().query_typed(sql::IS_PLAIN, &plain))?;
         Ok(Layout { columns, is_plain: !plain.is_empty() })
     }
 

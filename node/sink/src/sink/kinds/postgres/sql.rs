@@ -303,7 +303,10 @@ fn column_name(
     for name in candidates(column, schema) {
         let Some((found, _)) = existing.get(&name) else { return Ok(name) };
         if !column.is_field() {
-            ensure!(*found == wanted, "the column `{name}` of {table} has type {found}, not {wanted}; {REMEDY}");
+            ensure!(
+                *found == wanted,
+                "the column `{name}` of {table} has type {found}, not {wanted}; {REMEDY}"
+            );
             return Ok(name);
         }
         let is_our_type = FIELD_TYPES.contains(&found.trim_end_matches("[]"));
