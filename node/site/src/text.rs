@@ -1,5 +1,7 @@
 //! A stored page or style sheet, with its references and anchors.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context as _;
 use dolomedes_document::scan::{
     self, CharsetHints, Decoded, ScanOptions, Syntax, css, element::ElementSet, tokenizer::Tokenizer,
@@ -15,6 +17,8 @@ pub(crate) struct Text {
     pub base: Url,
     /// The target of its refresh, as written.
     pub refresh: Option<String>,
+    /// As written.
+    pub canonical: Option<String>,
 }
 
 impl Text {
@@ -35,10 +39,11 @@ impl Text {
     pub(crate) fn new(bytes: &[u8], syntax: Option<Syntax>, charset: Option<&str>, url: &Url) -> Self {
         let Decoded { text, encoding, source, replaced } =
             scan::decode(bytes, CharsetHints { header: charset, ..CharsetHints::default() });
-        let (mut base, mut refresh) = (url.clone(), None);
+        let (mut base, mut refresh, mut canonical) = (url.clone(), None, None);
         if let Some(syntax) = syntax {
             let page = scan::scan(&text, &ScanOptions { syntax, max_links: 0, ..ScanOptions::default() });
             base = scan::resolve::base_of(&page, url);
+            canonical = page.canonical.map(String::from);
             refresh = page.refresh.map(|refresh| refresh.href.into_owned());
         }
         Self {
@@ -46,6 +51,7 @@ impl Text {
             syntax,
             base,
             refresh,
+            canonical,
         }
     }
 
@@ -85,8 +91,8 @@ impl Text {
     pub(crate) fn lines_of(&self, reference: &str) -> Vec<usize> {
         let text = &*self.decoded.text;
         let mut places = Vec::new();
-        for written in [reference.to_owned(), reference.replace('&', "&amp;")] {
-            for (at, _) in text.match_indices(&written).filter(|_| !written.is_empty()) {
+        for written in BTreeSet::from([reference.to_owned(), reference.replace('&', "&amp;")]) {
+            for at in memchr::memmem::find_iter(text.as_bytes(), &written).filter(|_| !written.is_empty()) {
                 let before = text[..at].trim_end().chars().next_back();
                 let after = text[at + written.len()..].chars().next();
                 if before.is_some_and(|it| "\"'=(,".contains(it))
@@ -101,7 +107,7 @@ impl Text {
         let (mut line, mut counted) = (1, 0);
         let mut lines = Vec::new();
         for at in places {
-            line += text[counted..at].matches('\n').count();
+            line += memchr::memchr_iter(b'\n', &text.as_bytes()[counted..at]).count();
             counted = at;
             lines.push(line);
         }

@@ -100,6 +100,9 @@ pub(super) fn run(
     }
     if dry_run {
         let json = config.output.json;
+        eprintln!(
+            "note: limits, delays, headers and the user agent after its name apply to each run, so they are not compared"
+        );
         return super::differences::print(&dolomedes_crawl::crawl::differences(config)?, json);
     }
     if reextract {

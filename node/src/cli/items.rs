@@ -138,7 +138,7 @@ async fn receive(client: &Client, name: &str) -> anyhow::Result<Lines> {
                 );
                 eprintln!(
                     "warning: removed nodes had records of earlier rounds, so items may be missing or outdated; `job refresh {name}` \
-                     brings them back"
+                     brings back those whose pages it can fetch"
                 );
             }
             break;

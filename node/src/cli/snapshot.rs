@@ -89,6 +89,27 @@ pub(super) fn run(args: SnapshotArgs) -> anyhow::Result<Exit> {
     Ok(ending)
 }
 
+/// The results on the nodes that are up. For some seconds after it has lost its quorum, a node still waits for the others.
+async fn surviving_results(
+    client: &dolomedes_netproto::wire::Client,
+    progress: impl FnMut(u64) + Copy + Send + Sync + 'static,
+) -> anyhow::Result<Results> {
+    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+    let started = std::time::Instant::now();
+    loop {
+        let attempt = async {
+            let nodes = super::cluster::health::fetch(client).await?.nodes;
+            let up = Vec::from_iter(nodes.iter().filter(|node| node.up).map(|node| node.id));
+            Results::on_survivors(client, &up, progress).await
+        };
+        match attempt.await {
+            Err(error) if started.elapsed() < PATIENCE => eprintln!("trying again: {error:#}"),
+            result => return result,
+        }
+        tokio::time::sleep(PATIENCE / 10).await;
+    }
+}
+
 async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
     Ok(match command {
         SnapshotCommand::Save { to, into, keep, local, with_results, json } => {
@@ -104,11 +125,7 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
             let results = match (with_results, local) {
                 (false, _) => None,
                 (true, false) => Some(Results::list(&client, progress).await?),
-                (true, true) => {
-                    let nodes = super::cluster::health::fetch(&client).await?.nodes;
-                    let up = Vec::from_iter(nodes.iter().filter(|node| node.up).map(|node| node.id));
-                    Some(Results::on_survivors(&client, &up, progress).await?)
-                }
+                (true, true) => Some(surviving_results(&client, progress).await?),
             };
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };

@@ -227,7 +227,8 @@ def test_an_owner_who_does_such_things_at_random(seed):
     for night in range(6):
         owner.act()
         if owner.table == TABLE:
-            database.sql(f"ALTER TABLE {TABLE} OWNER TO keeper, FORCE ROW LEVEL SECURITY")
+            for table in database.sql(f"SELECT relid FROM pg_partition_tree('{TABLE}') UNION SELECT '{TABLE}'").split():
+                database.sql(f"ALTER TABLE {table} OWNER TO keeper, FORCE ROW LEVEL SECURITY")
             if chance.random() < 0.3:
                 spider.set_rules(site.url(), NOTED)
         prices.update({key: chance.randrange(10, 50) for key in chance.sample(sorted(prices), 4)} | {10 + night: 5})

@@ -1,6 +1,7 @@
 """`download`."""
 
 import json
+import random
 import re
 from urllib.parse import unquote
 
@@ -81,7 +82,7 @@ def test_markdown():
     site = Site({"/": html("<p>See <a href=/docs/a.html#x>this</a>.", "Home"), "/docs/a.html": html("<p>Go <a href=/>back</a>.", "A [1]")})
     download(folder, site, "--as", "markdown")
     files = folder.files("copy")
-    contains(files.pop("llms.txt").decode(), "# Home\n", "- [A \\[1\\]](docs/a.md)\n")
+    contains(files.pop("llms.txt").decode(), "# Home\n", "- [A (1)](docs/a.md)\n")
     assert files == {"index.md": b"See [this](docs/a.md#x).\n", "docs/a.md": b"Go [back](../index.md).\n"}
 
 
@@ -108,3 +109,31 @@ def test_a_false_success_replaces_no_file(answer, code):
     assert folder.files() == before
     site.routes |= routes
     download(folder, site, "--strict")
+
+
+def test_assets_come_before_pages_and_a_lack_of_them_is_reported():
+    style = Response("p { background: url(wall.png) }", "text/css")
+    pages = {f"/{it}": html(f"<img src=/{it}.png>", head="<meta name=robots content=nofollow>") for it in range(5)}
+    images = {f"/{it}.png": Response(f"image {it}", "image/png") for it in [*range(5), "wall"]}
+    site = Site({"/": html(links(*pages) + "<link rel=stylesheet href=s.css>"), "/s.css": style, **pages, **images})
+    folder, command = Folder(), ["download", site.url(), "-o", "copy", "--json", "--strict", "--no-sitemaps"]
+    found = json.loads(folder.fetch(*command, "--max-pages", "2", code=3).stdout)
+    assert found["missing_assets"] == [site.url("/wall.png")] and "assets_missing" in str(found["shortfalls"])
+    folder.fetch(*command)
+    assert {name for name in folder.files("copy") if name.endswith(".png")} == {name[1:] for name in images}
+
+
+def test_a_large_file_is_stored_once_and_can_be_had_again():
+    photo = random.Random(1).randbytes(100_000)
+    site = Site({"/": html("<img src=a.jpg><img src=b.jpg>"), "/a.jpg": Response(photo, "image/jpeg"), "/b.jpg": Response(photo, "image/jpeg")})
+    folder, command = Folder(), ["download", site.url(), "-o", "copy", "--strict"]
+    folder.fetch(*command)
+    first, second = folder.path / "copy/a.jpg", folder.path / "copy/b.jpg"
+    assert (first.stat().st_nlink, second.stat().st_nlink) == (2, 1)
+
+    first.write_bytes(b"mine")
+    contains(folder.fetch(*command).stderr, "your changes")
+    assert (first.read_bytes(), second.read_bytes()) == (b"mine", photo)
+    first.unlink()
+    folder.fetch(*command, "--full")
+    assert first.read_bytes() == photo

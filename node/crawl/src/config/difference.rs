@@ -5,14 +5,13 @@ use std::{collections::HashSet, fmt};
 use dolomedes_options::redact;
 use serde::Serialize;
 
-use crate::crawl::Retired;
+use super::retired::Retired;
 
 /// The values of one option that are shown.
 const MAX_SHOWN: usize = 20;
 
 /// The notes on lists that have changed.
-pub const SINK_ADDED: &str =
-    "a new sink gets no earlier records, so the next round writes every page and item again";
+pub const SINK_ADDED: &str = "a new sink gets no earlier records, so the next round writes every page and item again; those that it cannot fetch reach only a PostgreSQL table";
 #[expect(missing_docs, reason = "as above")]
 pub const SINK_REMOVED: &str =
     "a removed sink keeps its data, and gets no further record, not even one that waits for it";

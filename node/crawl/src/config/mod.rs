@@ -9,6 +9,7 @@ mod preset;
 mod render;
 pub mod resolve;
 mod resume;
+pub mod retired;
 mod run;
 pub mod signing;
 pub mod transport;

@@ -3,11 +3,12 @@
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_options::Usage;
 
-use super::{Retired, explain, open::store_seeds, retired::retire, start};
+use super::{explain, open::store_seeds, start};
 use crate::{
     config::{
         CrawlConfig, JobSpec,
         difference::{Difference, EXCLUSION_REMOVED, SINK_ADDED, SINK_REMOVED, without},
+        retired::{Retired, retire},
     },
     seeds::SeedReader,
 };

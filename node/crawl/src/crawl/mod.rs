@@ -72,10 +72,7 @@ use crate::{
 };
 pub use crate::{
     frontier::{Frontier, ReadItems, ShardOf, Shared},
-    links::{
-        hsts::Hsts,
-        retired::{self, Retired},
-    },
+    links::hsts::Hsts,
     model::{
         challenge::vendor as challenge_vendor,
         diagnostics::Diagnostics,

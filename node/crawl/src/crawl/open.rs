@@ -248,7 +248,7 @@ pub(crate) async fn open(
     };
 
     let mut seeds = Vec::new();
-    for seed in &config.job.seeds {
+    for seed in config.job.seeds.iter().filter(|_| config.run.reach.outside_links.is_none()) {
         seeds.push(rules.seed(seed).map_err(|error| dolomedes_options::Usage(error.into()))?);
     }
     enqueue(frontier, queue, seeds, |known| rules.known.insert(known)).await?;

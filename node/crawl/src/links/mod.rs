@@ -5,6 +5,5 @@ mod fold;
 pub(crate) mod hsts;
 pub(crate) mod prefix;
 pub(crate) mod redirect;
-pub mod retired;
 pub(crate) mod rules;
 pub(crate) mod skips;

@@ -13,7 +13,7 @@ use dolomedes_document::{
     url::{
         canonical::{self, CanonicalError, CanonicalRules},
         fingerprint::fingerprint,
-        host_key::host_key,
+        host_key::{host_key, www_twin},
         route,
         scope::{OutReason, Scope, ScopeError, ScopeKind, Verdict},
     },
@@ -33,10 +33,9 @@ use super::{
     fold::SeedOrigins,
     hsts::Hsts,
     prefix::{self, SeedDirectories},
-    retired::Retired,
 };
 use crate::{
-    config::{CrawlConfig, JobSpec, Preset, Reach},
+    config::{CrawlConfig, JobSpec, Preset, Reach, retired::Retired},
     credentials,
     model::{
         contents::short,
@@ -382,18 +381,6 @@ impl LinkRules {
             self.renders,
         )
     }
-}
-
-/// The seed with `www.` added or removed. Most sites treat the two as one and redirect between them.
-pub(crate) fn www_twin(seed: &Url) -> Option<Url> {
-    let host = seed.domain()?;
-    let twin = match host.strip_prefix("www.") {
-        Some(bare) => bare.to_owned(),
-        None => format!("www.{host}"),
-    };
-    let mut url = seed.clone();
-    url.set_host(Some(&twin)).ok()?;
-    Some(url)
 }
 
 /// The frontier message of a task, deduplicated by `fingerprint`.

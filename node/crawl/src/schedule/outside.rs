@@ -1,24 +1,25 @@
 //! The time that `check` may lose to a host of another site, whose trouble is not the user's to wait for. A pure core.
 
-use std::{num::NonZeroUsize, sync::Arc};
+use std::{fmt::Debug, num::NonZeroUsize, sync::Arc};
 
 use lru::LruCache;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    links::rules::{LinkRules, Source},
-    model::task::LeasedTask,
-    politeness::FetchResult,
-};
+use crate::{model::task::LeasedTask, politeness::FetchResult};
 
 const BUDGET_MS: u64 = 20_000;
 /// The least that a failure costs, for the waits that follow it. An answer earns as much back.
 const FAILURE_MS: u64 = 5_000;
 const MAX_HOSTS: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
+/// The sites of a crawl.
+pub(crate) trait OwnSites: Debug + Send + Sync {
+    fn covers(&self, work: &LeasedTask) -> bool;
+}
+
 #[derive(Debug)]
 pub(crate) struct OutsideHosts {
-    rules: Arc<LinkRules>,
+    own: Arc<dyn OwnSites>,
     /// By the hash of the host's key.
     hosts: LruCache<u64, Account>,
 }
@@ -52,13 +53,13 @@ impl Account {
 }
 
 impl OutsideHosts {
-    pub(crate) fn new(rules: Arc<LinkRules>) -> Self {
-        Self { rules, hosts: LruCache::sparse(MAX_HOSTS) }
+    pub(crate) fn new(own: Arc<dyn OwnSites>) -> Self {
+        Self { own, hosts: LruCache::sparse(MAX_HOSTS) }
     }
 
     /// Notes a request for `work`, or for its robots.txt.
     pub(super) fn on_start(&mut self, key: &[u8], work: &LeasedTask, now: u64) {
-        if Source::new(&self.rules, work, now).is_on_other_site() {
+        if !self.own.covers(work) {
             self.hosts.get_or_insert_mut(xxh3_64(key), Account::default).started_ms = now;
         }
     }

@@ -45,7 +45,7 @@ use super::{
     weight::{HealthSignal, WeightChange},
 };
 use crate::{
-    links::retired::Retired,
+    config::retired::Retired,
     model::{
         bottleneck::Bottleneck,
         error_code::NotRequested,

@@ -25,6 +25,18 @@ pub fn registrable_domain(url: &Url) -> Option<&str> {
     }
 }
 
+/// The URL with `www.` added or removed. Most sites treat the two as one and redirect between them.
+pub fn www_twin(url: &Url) -> Option<Url> {
+    let host = url.domain()?;
+    let twin = match host.strip_prefix("www.") {
+        Some(bare) => bare.to_owned(),
+        None => format!("www.{host}"),
+    };
+    let mut other = url.clone();
+    other.set_host(Some(&twin)).ok()?;
+    Some(other)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

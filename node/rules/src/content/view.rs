@@ -136,7 +136,8 @@ fn is_permalink(link: Ref<'_>) -> bool {
     };
     match sign {
         Some("¶" | "🔗") => href().contains('#'),
-        Some("#" | "§") => href().starts_with('#') && (is_named() || in_heading()),
+        // Docusaurus draws its sign with CSS, in a link that has only a space of no width.
+        Some("#" | "§" | "\u{200b}") => href().starts_with('#') && (is_named() || in_heading()),
         _ => false,
     }
 }

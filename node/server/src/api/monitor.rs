@@ -11,10 +11,7 @@ use dolomedes_rpc::{
 use tonic::{Request, Response, service::Routes};
 
 use super::{Answer, Api, Role, there};
-use crate::{
-    health::Monitor,
-    jobs::{PREFIX, shortfalls},
-};
+use crate::{health::Monitor, jobs::PREFIX, results::shortfalls};
 
 pub(super) struct MonitorService {
     pub(super) api: Api,

@@ -151,7 +151,8 @@ impl ResultService {
             let round = RoundService(self.0.clone()).show_round(request).await?.into_inner();
             missing = missing.saturating_sub(round.over_host_budget.unwrap_or(info.counters.dead));
         }
-        if reply.is_final && missing > 0 && is_gone && self.is_repaired(&read.name).await? {
+        let is_of_items = is_gone || read.kind() == v1::ResultKind::Items;
+        if reply.is_final && missing > 0 && is_of_items && self.is_repaired(&read.name).await? {
             missing = 0;
         }
         reply.missing_records = if reply.is_final { missing } else { 0 };

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use dolomedes_crawl::{
+    config::retired::{is_wholly_excluded, retire},
     config::{
         difference::{Difference, EXCLUSION_REMOVED, SINK_ADDED, SINK_REMOVED, without},
         resolve,
     },
-    crawl::retired::{is_wholly_excluded, retire},
     middleware::spec::refuse_files,
 };
 use dolomedes_document::url::scope::{Scope, ScopeKind};
@@ -103,7 +103,15 @@ impl Change {
 
         let mut change = Self { spec, differences: Vec::new(), since: None };
         let added = without(&change.spec.seeds, &old.seeds);
-        change.add(Difference::of_seeds(&removed, &added, &change.spec.retired()), HISTORY_SINCE);
+        let mut seeds = Difference::of_seeds(&removed, &added, &change.spec.retired());
+        // It may still be a seed that was added later, or the target of a seed's redirect.
+        let known = Vec::from_iter(old.roots().iter().map(|seed| redact::url(seed)));
+        if let Some(unknown) = seeds.removed.iter().find(|seed| !request.is_whole && !known.contains(seed)) {
+            seeds
+                .notes
+                .push(format!("{unknown} is none of the seeds that `job show` lists; check its spelling"));
+        }
+        change.add(seeds, HISTORY_SINCE);
         if change.spec.ca != old.ca {
             let notes = vec!["the certificates change".to_owned()];
             change

@@ -5,10 +5,10 @@ pub mod display;
 pub(crate) mod election;
 pub(crate) mod frontiers;
 mod listing;
+pub(crate) mod losses;
 mod policy;
 pub mod rules;
 pub(crate) mod settings;
-pub mod shortfalls;
 pub mod spec;
 
 use std::{ops::RangeInclusive, sync::Arc};

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use dolomedes_crawl::{
+    config::retired::Retired,
     config::{CrawlConfig, History, RenderConfig, resolve},
-    crawl::{Retired, queue_rules, random_seed, start_directories},
+    crawl::{queue_rules, random_seed, start_directories},
 };
 use dolomedes_document::url::canonical::CanonicalRules;
 use dolomedes_items::RuleVersion;
@@ -15,7 +16,7 @@ use dolomedes_raft::{command::Command, machine::read::QueueInfo};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::results::audit::Losses;
+use super::losses::Losses;
 
 /// The name prefix of job queues.
 pub const PREFIX: &str = "job/";

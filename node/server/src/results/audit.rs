@@ -1,34 +1,11 @@
 //! The one comparison of a job's frontier with its results. The frontier remembers pages as written, and so skips what is unchanged.
 //! Where their records cannot be read, a later round has to write them again, and until then the verdict has to say so. A core.
 
-use std::collections::BTreeMap;
-
 use dolomedes_raft::command::shortfalls::Account;
 use dolomedes_results::fault::shortfall::Kind;
-use serde::{Deserialize, Serialize};
 
 use super::copies::plan::View;
-
-/// What the round [`History::loss_round`](dolomedes_crawl::config::History::loss_round) makes up for. It is stored with the job.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct Losses {
-    /// For each part with a hole, [`Hole::upto`].
-    parts: BTreeMap<String, u64>,
-    /// Whether a restore has left out records of earlier rounds. Their parts are not known any more.
-    pub in_restore: bool,
-}
-
-impl Losses {
-    pub(crate) fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// Those of a restore.
-    pub(crate) fn of_restore(in_restore: bool) -> Self {
-        Self { in_restore, ..Self::default() }
-    }
-}
+use crate::jobs::losses::Losses;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Cause {

@@ -89,6 +89,12 @@ impl Tail {
         Self { part, kept, missing, next: Some(RequeueFrom::default()), requeued: 0 }
     }
 
+    /// Whether remote sinks have some of the records, whose pages are then not requeued.
+    pub(crate) fn is_in_sinks(&self, restored: &mut Restore) -> anyhow::Result<bool> {
+        let worker = worker(self.part.origin, self.part.job);
+        Ok(restored.read(self.part.job.0, |state| state.delivered_upto(worker))? > self.kept)
+    }
+
     fn command(&self) -> Option<Command> {
         let queue = self.part.job.1;
         let worker = worker(self.part.origin, self.part.job);

@@ -29,9 +29,10 @@ use super::{
     store::SnapshotStore,
 };
 use crate::{
+    jobs::losses::Losses,
     jobs::{PREFIX, Spec, job_of},
     keys::{Keys, random},
-    results::{audit::Losses, keep_leftovers, requeue},
+    results::{keep_leftovers, requeue},
 };
 
 /// Number of files to prefetch.
@@ -202,8 +203,12 @@ fn plan_repairs(
     is_partial: bool,
 ) -> anyhow::Result<()> {
     let mut lacking = BTreeSet::new();
-    for (name, _) in requeue::missing_in(restore, saved)? {
+    let mut delivered = BTreeSet::new();
+    for (name, tail) in requeue::missing_in(restore, saved)? {
         lacking.insert(job_of(&name).to_owned());
+        if tail.is_in_sinks(restore)? {
+            delivered.insert(job_of(&name).to_owned());
+        }
     }
 
     for group in restore.queue_groups() {
@@ -224,9 +229,10 @@ fn plan_repairs(
             // The last visits are repeated at once. That is all that a job needs in its first round, or if it has kept nothing.
             let round = restore.read(group, |state| state.rounds(job.id))?.map_or(0, |rounds| rounds.round);
             let lacks_history = !exported && has_results && round > 0;
-            if exported || round > 0 {
+            let is_elsewhere = exported || delivered.contains(name);
+            if is_elsewhere || round > 0 {
                 spec.repair_in(
-                    round + u64::from(exported || lacks_history),
+                    round + u64::from(is_elsewhere || lacks_history),
                     Losses::of_restore(lacks_history),
                 );
                 let reply = restore.apply(group, spec.to_command(&job)?)?;

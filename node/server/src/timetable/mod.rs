@@ -31,10 +31,8 @@ use self::{
 };
 use crate::{
     health::problems::{SCHEDULE, found_by},
-    jobs::{
-        Catalog, FrontierName, JobId, Listed, Listing, PREFIX, Settings, election::despite_election,
-        shortfalls,
-    },
+    jobs::{Catalog, FrontierName, JobId, Listed, Listing, PREFIX, Settings, election::despite_election},
+    results::shortfalls,
     rpc::{failed, read},
     supervisor::{Supervisor, admission::Phase},
 };

@@ -58,7 +58,7 @@ pub fn run<'i>(
         progress(pages);
 
         for reference in text.references() {
-            let found = match web_target(&reference, text.resolve(&reference)) {
+            let found = match web_target(&text, &reference) {
                 Ok(url) => {
                     targets.insert(xxh3_64(url.as_str().as_bytes()));
                     checker.judge(&url)

@@ -18,6 +18,8 @@ pub use self::{
     tree::{Layout, Tree},
 };
 
+use crate::text::Text;
+
 /// The characters that are shown of a link such as `javascript:…`.
 const MAX_SHOWN: usize = 200;
 /// The refreshes through which an anchor is followed.
@@ -96,14 +98,17 @@ fn missing_anchor<'i>(verdict: Verdict, page: &str, name: &str) -> Fault<'i> {
 }
 
 /// The target of a reference if it can be requested, or else what to say about it.
-fn web_target<'i>(reference: &str, resolved: Result<Url, url::ParseError>) -> Result<Url, Option<Fault<'i>>> {
-    let mut url = resolved.map_err(|error| {
+fn web_target<'i>(text: &Text, reference: &str) -> Result<Url, Option<Fault<'i>>> {
+    let mut url = text.resolve(reference).map_err(|error| {
         fault(Verdict::Broken, reference, "invalid_url", &format!("it is not a URL: {error}"))
     })?;
     let (verdict, cause) = match url.scheme() {
         "http" | "https" => return Ok(url),
         "data" | "about" | "blob" => return Err(None),
-        "file" => (Verdict::Broken, "a browser does not open a local file from a web page"),
+        // Nobody follows a canonical link.
+        "file" if text.canonical.as_deref() != Some(reference) => {
+            (Verdict::Broken, "a browser does not open a local file from a web page")
+        }
         scheme if scheme.contains("tp") && scheme.chars().all(|it| "htps".contains(it)) => {
             (Verdict::Broken, "its scheme is misspelled")
         }
@@ -174,7 +179,9 @@ mod tests {
             ("ttp://a.test/", Verdict::Broken),
             ("http://[bad", Verdict::Broken),
         ] {
-            let found = web_target(link, Url::parse(link)).err().flatten();
+            let found = web_target(&Text::new(b"", None, None, &"http://a.test/".parse().unwrap()), link)
+                .err()
+                .flatten();
             assert_eq!(found.map(|fault| fault.verdict), Some(expected), "{link}");
         }
     }

@@ -46,8 +46,8 @@ pub struct Tree {
     pages: u64,
     /// The files that have each link.
     links: BTreeMap<Url, Vec<usize>>,
-    /// The references that lead to no web address, each with its file.
-    others: Vec<(Fault<'static>, usize, String)>,
+    /// The references that lead to no web address, each with its file and lines.
+    others: Vec<(Fault<'static>, usize, Vec<usize>)>,
 }
 
 fn syntax_of(path: &Path) -> Option<Syntax> {
@@ -78,6 +78,13 @@ fn find_pages(path: &Path, seen: &mut HashSet<(u64, u64)>, pages: &mut Vec<PathB
     }
     entries.sort();
     entries.iter().try_for_each(|(_, path)| find_pages(path, seen, pages))
+}
+
+/// The lines are only those of a reference that is broken as it stands.
+fn target_with_lines(text: &Text, reference: &str) -> (Result<Url, Option<Fault<'static>>>, Vec<usize>) {
+    let target = web_target(text, reference);
+    let is_broken = matches!(&target, Err(Some(fault)) if fault.verdict == Verdict::Broken);
+    (target, if is_broken { text.lines_of(reference) } else { Vec::new() })
 }
 
 impl Layout {
@@ -224,12 +231,12 @@ impl Tree {
             let read = |file: &PathBuf| {
                 let text = tree.layout.read(file)?;
                 let references = text.references().into_iter();
-                anyhow::Ok(Vec::from_iter(references.map(|it| (web_target(&it, text.resolve(&it)), it))))
+                anyhow::Ok(Vec::from_iter(references.map(|it| target_with_lines(&text, &it))))
             };
             let all = files.par_iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
             for (file, references) in files.into_iter().zip(all) {
                 let number = tree.files.len();
-                for (target, reference) in references {
+                for (target, lines) in references {
                     match target {
                         Ok(url) => {
                             if !links.contains_key(&url) {
@@ -237,7 +244,7 @@ impl Tree {
                             }
                             links.entry(url).or_default().push(number);
                         }
-                        Err(found) => tree.others.extend(found.map(|fault| (fault, number, reference))),
+                        Err(found) => tree.others.extend(found.map(|fault| (fault, number, lines))),
                     }
                 }
                 tree.pages += u64::from(syntax_of(&file).is_some());
@@ -306,12 +313,12 @@ impl Tree {
                 with_faults.extend(files.iter().copied());
             }
         }
-        for (fault, file, reference) in &self.others {
-            let (path, name) = &self.files[*file];
+        for (fault, file, lines) in &self.others {
+            let name = &self.files[*file].1;
             let link = report.add(fault.clone());
             link.pages.insert(name);
-            if fault.verdict != Verdict::Skipped {
-                link.lines.entry(name).or_default().extend(self.layout.read(path)?.lines_of(reference));
+            if !lines.is_empty() {
+                link.lines.entry(name).or_default().extend(lines);
             }
         }
 

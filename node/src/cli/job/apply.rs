@@ -2,7 +2,8 @@
 
 use dolomedes_crawl::{
     config::difference::{Difference, without},
-    crawl::{Retired, start_directories},
+    config::retired::Retired,
+    crawl::start_directories,
 };
 use dolomedes_items::{RuleVersion, version_id};
 use dolomedes_netproto::wire::{Client, ClientError, v1};

@@ -305,14 +305,17 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
             Some(differences) if dry_run => return differences::print(&differences, json),
             Some(differences) => {
                 eprintln!("{}", differences::text(&differences));
+                let job = client.show_job(&name).await?;
+                if !differences.is_empty() && job.state() == v1::JobState::Finished {
+                    eprintln!(
+                        "the results are those of the last round; `dolomedes job refresh {name}` starts one with the changes"
+                    );
+                }
                 if waits {
                     return wait(&client, &name, json, strict, None).await;
                 }
                 let object = serde_json::json!({"name": name, "created": false, "differences": differences});
-                let text = format!(
-                    "job {name} is up to date; {}",
-                    lifecycle::condition(&client.show_job(&name).await?)
-                );
+                let text = format!("job {name} is up to date; {}", lifecycle::condition(&job));
                 return say(&if json { object.to_string() } else { text });
             }
             None if dry_run => {

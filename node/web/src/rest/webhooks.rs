@@ -231,7 +231,7 @@ impl Sender {
         }
         let mut last = None;
         if is_at_end {
-            let list = dolomedes_server::jobs::shortfalls::of_job(&self.server.store, &info).await?;
+            let list = dolomedes_server::results::shortfalls::of_job(&self.server.store, &info).await?;
             let event = match info.state {
                 QueueState::Cancelled => "cancelled",
                 _ if has_no_page(info.counters.units, &list) => "failed",
@@ -242,7 +242,7 @@ impl Sender {
             body["complete"] = list.complete.into();
             body["shortfalls"] = json!(list.shortfalls);
             let omissions =
-                dolomedes_server::jobs::shortfalls::omissions(&self.server.node, &info.name).await?;
+                dolomedes_server::results::shortfalls::omissions(&self.server.node, &info.name).await?;
             body["not_followed"] = json!(omissions.not_followed);
             body["not_offered"] = json!(omissions.not_offered);
             body["counts"] = json!(dolomedes_server::api::describe_job(0, info, None).counts);

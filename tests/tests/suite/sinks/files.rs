@@ -132,7 +132,7 @@ fn new_columns_start_new_files_and_fresh_removes_only_the_crawls_own() {
     let mut job = crawl(&site, Shop { pages: 9, items: 1 }, &["csv", "parquet"]);
     job.set("--max-pages", "3").run(TIMEOUT).expect_code(0);
     job.unset("--max-pages").set("--rules-text", format!("{RULES}      '=x': {{css: b}}\n"));
-    job.set("--sink", "csv").run(TIMEOUT).expect_code(1).says(&["delivers to parquet", "parquet.offset"]);
+    job.set("--sink", "csv").run(TIMEOUT).expect_code(1).says(&["delivers to parquet", "--apply"]);
     job.add("--sink", "parquet").complete(TIMEOUT);
     let out = job.out();
     let csv = |name: &str| fs::read_to_string(out.join("csv").join(name)).unwrap_or_default();

@@ -23,7 +23,7 @@ fn shop(request: &Request) -> Reply {
         "/list" => Reply::page("", ["/item", "/cart"]),
         "/item" => Reply::page("", ["/deep", "/"]),
         "/gone" => Reply::not_found(),
-        "/down" if request.visit <= 2 => Reply::status(502),
+        "/down" if request.visit <= 2 => Reply::status(500),
         "/down" if request.visit == 3 => Reply::status(403),
         _ => leaf(request),
     }
@@ -35,7 +35,7 @@ const ANSWERS: [(&str, &str, &str, &str); 11] = [
     ("/item?utm_source=x#top", "fetched", "", "status 200"),
     ("/old", "fetched", "", "redirects to"),
     ("/gone", "failed", "status_404", "correct the link"),
-    ("/down", "failed", "status_502", "dolomedes fetch"),
+    ("/down", "failed", "status_500", "dolomedes fetch"),
     ("/private/a", "skipped", "robots", "`Disallow: /private`"),
     ("/cart", "skipped", "exclude", "--exclude"),
     ("/ad", "skipped", "nofollow", "rel attribute"),

@@ -12,7 +12,7 @@ use url::Url;
 
 use crate::{
     config::JobSpec,
-    links::rules::{scope_of, skip_reason, www_twin},
+    links::rules::{scope_of, skip_reason},
     model::task::{RESPELLED, Task, TaskKind},
     robots::VerdictKind,
     schedule::host_state::HostState,
@@ -166,7 +166,7 @@ fn similar_to(url: &Url) -> Vec<Url> {
     with_slash
         .set_path(&url.path().strip_suffix('/').map_or_else(|| format!("{}/", url.path()), str::to_owned));
     let mut all = vec![url.clone(), with_slash];
-    all.extend(all.clone().iter().filter_map(www_twin));
+    all.extend(all.clone().iter().filter_map(dolomedes_document::url::host_key::www_twin));
     for mut other in all.clone() {
         if other.set_scheme(if url.scheme() == "http" { "https" } else { "http" }).is_ok() {
             all.push(other);

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use dolomedes_document::url::{
     canonical::{self, CanonicalError},
-    host_key::host_key,
+    host_key::{host_key, www_twin},
     scope::{OutReason, SeedIndex, Verdict},
 };
 use dolomedes_raft::{
@@ -16,7 +16,7 @@ use dolomedes_rules::Request;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
-use super::{LinkRules, LinkVerdict, detailed_message, skip_reason, www_twin};
+use super::{LinkRules, LinkVerdict, detailed_message, skip_reason};
 use crate::{
     config::Preset,
     links::{fold, prefix},
@@ -24,6 +24,7 @@ use crate::{
         known,
         task::{self, Details, LeasedTask, Task, TaskKind},
     },
+    schedule::outside::OwnSites,
 };
 
 const USUAL_SITEMAP: &str = "/sitemap.xml";
@@ -45,6 +46,13 @@ pub(crate) struct Source<'a> {
     /// See [`Task::referrer`].
     pub(super) root: Option<Url>,
     root_scope: Option<SeedIndex>,
+}
+
+impl OwnSites for LinkRules {
+    fn covers(&self, work: &LeasedTask) -> bool {
+        let verdict = Source::new(self, work, 0).scope(&work.url);
+        work.task.is_seed() || !matches!(verdict, Verdict::Out(OutReason::Host | OutReason::Domain))
+    }
 }
 
 impl<'a> Source<'a> {
@@ -134,12 +142,6 @@ impl<'a> Source<'a> {
     /// Whether this URL is outside the scope, and only requested for a page inside it.
     pub(crate) fn is_external(&self) -> bool {
         !self.task.is_seed() && !self.scope(self.url).is_in()
-    }
-
-    /// Whether this URL is on another site than those of the crawl.
-    pub(crate) fn is_on_other_site(&self) -> bool {
-        !self.task.is_seed()
-            && matches!(self.scope(self.url), Verdict::Out(OutReason::Host | OutReason::Domain))
     }
 
     /// Whether `--external-links` lets a link from here leave the site. `is_redirect`: it is where this URL redirects.

@@ -66,6 +66,8 @@ pub struct Requester {
     ranged: bool,
     pub(crate) purposes: Vec<Purpose>,
     pub(super) signer: Option<Arc<Signer>>,
+    /// The value of `--header Host:`, which a signature has to cover.
+    pub(super) host_header: Option<String>,
     pub(super) robots: RobotsPolicy,
     shared_robots: Option<SharedRobots>,
     pub(crate) identity: Identity,
@@ -165,6 +167,11 @@ impl Requester {
             shared_robots: None,
             purposes: config.purposes.clone(),
             signer: config.signer.clone(),
+            host_header: config
+                .headers
+                .iter()
+                .find(|(name, _)| name.eq_ignore_ascii_case("host"))
+                .map(|(_, value)| value.clone()),
             identity: Identity::of(config),
             clock,
         })
@@ -199,6 +206,7 @@ impl Requester {
             robots: self.robots.clone(),
             purposes: self.purposes.clone(),
             signer: self.signer.clone(),
+            host_header: self.host_header.clone(),
             shared_robots: self.shared_robots.clone(),
             ..*self
         }

@@ -114,6 +114,9 @@ impl Sender<'_> {
         {
             merge_cookies(&mut request.headers, cookie);
         }
+        if let Some(host) = self.requester.host_header.as_deref().and_then(|it| it.parse().ok()) {
+            request.headers.entry(header::HOST).or_insert(host);
+        }
         if let Some(signer) = &self.requester.signer
             && let Err(error) =
                 signer.sign(&url, dolomedes_options::clock::wall_ms() / 1_000, &mut request.headers)

@@ -70,7 +70,10 @@ impl JobService {
             if request.is_whole { without(&given.sink, &old.options.sink) } else { given.sink };
         if !change.spec.options.sink.is_empty() {
             self.0.supervisor.policy.admit(name, &change.spec.options).map_err(forbidden)?;
-            check_sinks(&config_of(&change.spec)?, &change.spec).await?;
+            // The check creates tables.
+            if !request.dry_run {
+                check_sinks(&config_of(&change.spec)?, &change.spec).await?;
+            }
         }
 
         let turn = UPDATING.lock().await;

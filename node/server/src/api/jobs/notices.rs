@@ -20,7 +20,8 @@ use tonic::Request;
 
 use crate::{
     api::{Api, results::ResultService},
-    jobs::{PREFIX, Spec, shortfalls},
+    jobs::{PREFIX, Spec},
+    results::shortfalls,
     rpc::read,
 };
 

@@ -9,7 +9,7 @@ use tonic::{Request, Status};
 use super::{JobService, find, queue_name};
 use crate::{
     api::{Answer, there},
-    jobs::shortfalls,
+    results::shortfalls,
 };
 
 #[tonic::async_trait]

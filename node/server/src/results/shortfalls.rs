@@ -17,8 +17,8 @@ use dolomedes_raft::{
 use futures_util::future::try_join_all;
 use tonic::Status;
 
-use super::FrontierName;
-use crate::{results::Store, rpc::failed};
+use super::Store;
+use crate::{jobs::FrontierName, rpc::failed};
 
 /// `info` was read first, so the account of a job that has ended there is final.
 pub async fn of_job(store: &Arc<Store>, info: &QueueInfo) -> Result<v1::ShortfallList, Status> {

@@ -2,11 +2,10 @@
 
 use dolomedes_document::url::{
     CanonicalRules, canonical,
+    host_key::www_twin,
     scope::{Scope, ScopeKind},
 };
 use url::Url;
-
-use super::rules::www_twin;
 
 /// Tells the URLs that only removed seeds have brought into scope.
 #[derive(Debug, Default)]
