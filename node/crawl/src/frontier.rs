@@ -146,6 +146,19 @@ impl Frontier {
         }
     }
 
+    /// Tells the other nodes of the job how many slots this one has free.
+    pub(crate) fn offer_slots(&self, slots: u32) {
+        if let Self::Cluster(shared) = self {
+            shared.node.offer_slots(&shared.name, slots);
+        }
+    }
+
+    /// Theirs: the sum, and the most on one node.
+    pub(crate) fn free_slots(&self) -> (u32, u32) {
+        let Self::Cluster(shared) = self else { return (0, 0) };
+        shared.node.free_slots(&shared.name)
+    }
+
     pub(crate) fn shared_hosts(&self) -> Option<&SharedHosts> {
         let Self::Cluster(shared) = self else { return None };
         shared.hosts.as_ref()

@@ -1,7 +1,5 @@
 //! A stored page or style sheet, with its references and anchors.
 
-use std::collections::BTreeSet;
-
 use anyhow::Context as _;
 use dolomedes_document::scan::{
     self, CharsetHints, Decoded, ScanOptions, Syntax, css, element::ElementSet, tokenizer::Tokenizer,
@@ -72,7 +70,7 @@ impl Text {
         all.extend(links.map(|link| link.href.into_owned()));
         if with_links {
             all.extend(self.refresh.clone());
-            all.extend(scan::previews::images(text, syntax));
+            all.extend(scan::related::references(text, syntax));
         }
         all.sort_unstable();
         all.dedup();
@@ -85,34 +83,6 @@ impl Text {
 
     pub(crate) fn assets(&self) -> Vec<String> {
         self.scan(false)
-    }
-
-    /// The lines that have a reference as a whole value. There are none if it is written with unusual escapes.
-    pub(crate) fn lines_of(&self, reference: &str) -> Vec<usize> {
-        let text = &*self.decoded.text;
-        let mut places = Vec::new();
-        for written in BTreeSet::from([reference.to_owned(), reference.replace('&', "&amp;")]) {
-            for at in memchr::memmem::find_iter(text.as_bytes(), &written).filter(|_| !written.is_empty()) {
-                let before = text[..at].trim_end().chars().next_back();
-                let after = text[at + written.len()..].chars().next();
-                if before.is_some_and(|it| "\"'=(,".contains(it))
-                    && after.is_none_or(|it| it.is_whitespace() || "\"')>,".contains(it))
-                {
-                    places.push(at);
-                }
-            }
-        }
-        places.sort_unstable();
-
-        let (mut line, mut counted) = (1, 0);
-        let mut lines = Vec::new();
-        for at in places {
-            line += memchr::memchr_iter(b'\n', &text.as_bytes()[counted..at]).count();
-            counted = at;
-            lines.push(line);
-        }
-        lines.dedup();
-        lines
     }
 
     /// The places that a fragment can name.

@@ -101,7 +101,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let (leader, hinted) = (shared.leader(META), hint.take());
         if leader == Some(shared.number) {
             shared.directory.note_contact();
-            shared.on_summary(shared.number, Summary::of(&shared));
+            let own = shared.vacancies().own(Instant::now());
+            shared.vacancies().hear(shared.number, own, Instant::now());
+            shared.on_summary(shared.number, Summary::of(&shared, shared.number));
             shared.draining.store(shared.is_to_drain(shared.number), Relaxed);
             continue;
         }
@@ -202,8 +204,12 @@ pub(super) async fn check_incarnation(
     version: &str,
     life: Incarnation,
 ) -> Result<(), String> {
-    let heartbeat =
-        NodeRequest::Heartbeat { address: config.advertise.clone(), version: version.to_owned(), life };
+    let heartbeat = NodeRequest::Heartbeat {
+        address: config.advertise.clone(),
+        version: version.to_owned(),
+        life,
+        offers: Default::default(),
+    };
     let heartbeat = wire::encode_request(&heartbeat);
     let until = Instant::now() + STARTUP_CHECK_TIMEOUT;
     loop {
@@ -293,8 +299,9 @@ pub(super) async fn answer(
     ask: NodeRequest,
 ) -> Result<NodeResponse, String> {
     match ask {
-        NodeRequest::Heartbeat { address, version, life } => {
+        NodeRequest::Heartbeat { address, version, life, offers } => {
             shared.heartbeats.note(from);
+            shared.vacancies().hear(from, offers, Instant::now());
             if shared.directory.address(from).as_ref() != Some(&address) {
                 // Recording the address in group 0 may need the sender's own vote.
                 let entry = Entry { address: address.clone(), starts: life.starts, committed: false };
@@ -306,8 +313,8 @@ pub(super) async fn answer(
             }
             let leader = shared.leader(META);
             let leads = leader == Some(shared.number);
-            let summary =
-                (leads && crate::version::supported(&version) >= summary::SINCE).then(|| Summary::of(shared));
+            let summary = (leads && crate::version::supported(&version) >= summary::SINCE)
+                .then(|| Summary::of(shared, from));
             let nodes = if leads { shared.directory.addresses() } else { BTreeMap::new() };
             if leads && !nodes.contains_key(&from) {
                 return Err(format!("node {from} is not known to the cluster"));

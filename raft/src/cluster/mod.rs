@@ -30,6 +30,7 @@ mod secret;
 mod summary;
 mod ticker;
 mod upgrade;
+mod vacancies;
 mod view;
 mod wire;
 pub mod worker;

@@ -41,7 +41,7 @@ use super::{
     plan::{GroupState, PlanRules, Step},
     rejection::Rejection,
     secret::SecretStore,
-    summary, view, wire,
+    summary, vacancies, view, wire,
 };
 use crate::{
     command::{DesiredState, Incarnation, TokenHash, shards},
@@ -141,6 +141,7 @@ pub(super) struct Shared {
     pub(super) paths: Arc<PathMonitor>,
     pub(super) findings: Mutex<Findings>,
     pub(super) summary: Mutex<Option<summary::Received>>,
+    pub(super) vacancies: Mutex<vacancies::Vacancies>,
     pub(super) options: ClusterOptions,
     pub(super) heartbeats: Heartbeats,
     pub(super) arbiter: std::sync::OnceLock<super::arbiter::Handler>,
@@ -189,6 +190,7 @@ crate::thread_safe!(Shared {
     paths,
     findings,
     summary,
+    vacancies,
     options,
     heartbeats,
     arbiter,
@@ -515,7 +517,12 @@ impl Shared {
 
     /// This node's heartbeat.
     pub(super) fn heartbeat(&self) -> wire::NodeRequest {
+        let mut offers = self.vacancies().own(tokio::time::Instant::now());
+        if self.peers.cluster_version() < vacancies::SINCE {
+            offers.list.clear();
+        }
         wire::NodeRequest::Heartbeat {
+            offers,
             address: self.config.advertise.clone(),
             version: self.options.version.clone(),
             life: self.life,

@@ -5,7 +5,10 @@ use std::{sync::PoisonError, time::Duration};
 use dolomedes_netproto::peer::Transport as _;
 use tokio::time::Instant;
 
-use super::node::{ClusterNode, Shared};
+use super::{
+    node::{ClusterNode, Shared},
+    vacancies::Vacancy,
+};
 
 /// The cluster version that introduced summaries.
 pub(super) const SINCE: u32 = 5;
@@ -22,11 +25,15 @@ pub(super) struct Summary {
     /// The nodes whose heartbeats have stopped.
     #[prost(uint64, repeated, tag = "2")]
     silent: Vec<u64>,
+    /// Those of the nodes other than the receiver.
+    #[prost(message, repeated, tag = "3")]
+    vacancies: Vec<Vacancy>,
 }
 
 impl Summary {
     /// On the leader of group 0.
-    pub(super) fn of(shared: &Shared) -> Self {
+    pub(super) fn of(shared: &Shared, receiver: u64) -> Self {
+        let vacancies = shared.vacancies().beside(receiver, Instant::now());
         let mut silent = Vec::from_iter(shared.directory.addresses().into_keys());
         silent.retain(|node| shared.silent(*node) > MAX_SILENCE + 2 * shared.peers.round_trip(*node));
 
@@ -37,7 +44,11 @@ impl Summary {
             is_settled &= group.is_in_sync() && !group.behind.keys().any(|member| silent.contains(member));
             positions.extend([group.term, group.applied].map(u64::to_le_bytes));
         }
-        Self { digest: is_settled.then(|| xxhash_rust::xxh3::xxh3_64(positions.as_flattened())), silent }
+        Self {
+            digest: is_settled.then(|| xxhash_rust::xxh3::xxh3_64(positions.as_flattened())),
+            silent,
+            vacancies,
+        }
     }
 }
 
@@ -56,6 +67,10 @@ impl Shared {
         let unchanged = last.take().filter(|last| last.summary.digest == summary.digest);
         *last =
             Some(Received { summary, expires_at, changed_at: unchanged.map_or(now, |last| last.changed_at) });
+    }
+
+    pub(super) fn vacancy(&self, queue: u64) -> Option<Vacancy> {
+        self.with_summary(|last| last.summary.vacancies.iter().find(|it| it.queue == queue).copied())?
     }
 
     fn with_summary<T>(&self, read: impl FnOnce(&Received) -> T) -> Option<T> {

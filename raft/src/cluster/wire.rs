@@ -13,6 +13,7 @@ use super::{
     secret::Secret,
     summary::Summary,
     upgrade::MemberVersions,
+    vacancies::Offers,
 };
 use crate::{command::Incarnation, group::SubmitError};
 
@@ -31,6 +32,8 @@ pub(super) enum NodeRequest {
         version: String,
         /// The sender's incarnation.
         life: Incarnation,
+        /// Its free slots. Since cluster version 6.
+        offers: Offers,
     },
     /// Asks for the state of the groups that the receiver leads.
     GroupStates,
@@ -93,8 +96,14 @@ pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
     let mut to = Encoder::versioned(TAG);
     to.u8(VERSION);
     match ask {
-        NodeRequest::Heartbeat { address, version, life } => {
-            to.u8(1).str(address).str(version).uint(life.starts).uint(life.mark)
+        NodeRequest::Heartbeat { address, version, life, offers } => {
+            let has_offers = !offers.list.is_empty();
+            to.u8(if has_offers { 10 } else { 1 })
+                .str(address)
+                .str(version)
+                .uint(life.starts)
+                .uint(life.mark);
+            if has_offers { to.bytes(&offers.encode_to_vec()) } else { &mut to }
         }
         NodeRequest::GroupStates => to.u8(2),
         NodeRequest::Execute(step) => {
@@ -119,10 +128,14 @@ pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
 pub(super) fn decode_request(bytes: &[u8]) -> Result<NodeRequest, DecodeError> {
     let mut from = begin("a node request", bytes)?;
     let ask = match from.u8()? {
-        1 => NodeRequest::Heartbeat {
+        kind @ (1 | 10) => NodeRequest::Heartbeat {
             address: from.str()?.to_owned(),
             version: from.str()?.to_owned(),
             life: Incarnation { starts: from.uint()?, mark: from.uint()? },
+            offers: match kind {
+                1 => Offers::default(),
+                _ => Offers::decode(from.bytes()?).map_err(|_| from.error("malformed offers"))?,
+            },
         },
         2 => NodeRequest::GroupStates,
         3 => NodeRequest::Execute(step(&mut from)?),
@@ -373,7 +386,7 @@ mod tests {
             nodes in prop::collection::btree_map(any::<u64>(), ".*", 0..5),
             leaders in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..5),
         ) {
-            let heartbeat = NodeRequest::Heartbeat { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Incarnation { starts: 7, mark: u64::MAX } };
+            let heartbeat = NodeRequest::Heartbeat { address: "a:1".to_owned(), version: "1.2.3".to_owned(), life: Incarnation { starts: 7, mark: u64::MAX }, offers: Offers { list: Vec::from_iter(leader.map(|_| Default::default())) } };
             let entry = |(node, address): (&u64, &String)| (*node, Entry { address: address.clone(), starts: *node, committed: true });
             let book = Entries { by_node: nodes.iter().map(entry).collect(), highest: 9 };
             for ask in [heartbeat, NodeRequest::Addresses(book.clone()), NodeRequest::GroupStates, NodeRequest::Execute(step), NodeRequest::Secret, NodeRequest::Outdated, NodeRequest::Versions] {

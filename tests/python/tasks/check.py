@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from kit import Response, Site, contains, free_port, html, links, redirect
 from tasks.harness import Folder
 
@@ -124,3 +126,20 @@ def test_a_sick_outside_host_is_given_up_and_statuses_can_be_accepted():
     assert len(checked(Folder(), site.url(), "--accept", "410..=418", code=0)["unverified"]) == 30 and len(sick.log) < 10
     sick.log.clear()
     assert len(checked(Folder(), site.url(), "--offline")["skipped"]) == 30 and not sick.log
+
+
+@pytest.mark.parametrize("status", [403, 429, 503])
+def test_an_accepted_status_is_no_sign_of_a_sick_host(status):
+    other = Site({f"/{it}": Response(status=status) for it in range(15)})
+    site = Site({"/": html(links(*(other.url(f"/{it}", "other.test") for it in range(15))))})
+    assert not any(checked(Folder(), site.url(), "--accept", status, "--strict", code=0).values())
+    assert len(other.log) == 16
+
+
+def test_symbolic_links_relations_and_a_base_path():
+    folder = Folder()
+    built(folder, {"site/a/v2/index.html": links("../c.html", "/guide/") + "<link rel=license href=/docs/no>", "site/a/c.html": ""})
+    (folder.path / "site/latest").symlink_to("a/v2")
+    (folder.path / "site/a/loop").symlink_to("..")
+    found = checked(folder, "site", "--base-url", "/docs/")
+    assert (list(found["broken"]), list(found["unverified"])) == (["/docs/c.html", "/docs/no"], ["/guide/"])

@@ -28,6 +28,8 @@ pub struct Reach {
     pub preset: Option<super::Preset>,
     /// See `check --offline`.
     pub is_offline: bool,
+    /// See `check --accept`.
+    pub accepted: Vec<std::ops::RangeInclusive<u16>>,
     /// The links of a site that `check` has read from disk. They are requested in place of the seed, which is the site's address.
     pub outside_links: Option<std::sync::Arc<[url::Url]>>,
 }

@@ -37,7 +37,7 @@ use crate::{
     reconcile::{Order, Reconciler},
     schedule::{
         doubts::Probe,
-        scheduler::{HostId, HostScheduler},
+        scheduler::{HostId, HostScheduler, balance::Vacancy},
     },
     stages::{
         s2_send::request::RobotsFetched,
@@ -464,6 +464,7 @@ impl Run {
         let lag_ms = u64::try_from(due.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.review_load(lag_ms, now);
         self.refresh_watch(now);
+        self.balance(now);
         if self.driver.watch.control().take_requeued() {
             self.has_changed_queue = true;
             self.driver.scheduler.want_claim(now);
@@ -485,6 +486,15 @@ impl Run {
             self.ask(async move {
                 Event::Renewed { answer: frontier.submit(command).await, leases, asked_at: now }
             });
+        }
+    }
+
+    fn balance(&mut self, now: u64) {
+        let Driver { frontier, scheduler, watch, .. } = &mut self.driver;
+        let (total, largest) = frontier.free_slots();
+        let offer = scheduler.balance(Vacancy { total, largest }, now);
+        if !watch.control().is_paused() && self.state == Some(QueueState::Running) {
+            frontier.offer_slots(offer);
         }
     }
 

@@ -11,7 +11,7 @@ mod usage;
 use std::{
     pin::pin,
     sync::Arc,
-    time::{Instant, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use dolomedes_document::url::action;
@@ -38,6 +38,7 @@ use crate::{
     },
     observe,
     politeness::FetchResult,
+    schedule::outside::{self, OwnSites as _},
     stages::{
         Again, Draft, End, Links,
         s1_plan::{Plan, Planner, large_sitemaps::LargeSitemaps},
@@ -174,7 +175,15 @@ impl Stages {
         draft: &mut Draft,
     ) -> Visited {
         let streaming = self.large_bodies.as_ref().and_then(|it| it.streaming(plan, &self.extractor));
-        let call = || Call { streaming: streaming.clone(), ..s2_send::call(&self.requester, plan, max_body) };
+        let call = || {
+            let mut call =
+                Call { streaming: streaming.clone(), ..s2_send::call(&self.requester, plan, max_body) };
+            if self.links.checks() && !self.links.covers(plan.work) {
+                let total = &mut call.request.deadlines.total;
+                *total = Duration::from_millis(outside::BUDGET_MS).min(*total);
+            }
+            call
+        };
         let started = Instant::now();
         let reply = ranges::send_whole(&self.requester, call, sent).await;
         self.slot_times.add(Bottleneck::Site, started.elapsed());
@@ -185,9 +194,14 @@ impl Stages {
             let host = Some(FetchResult::Abandoned);
             return Visited { host, feedback: Some(feedback), times, ..again.into() };
         }
-        let host = match reply.login_failure {
-            Some(_) => FetchResult::Abandoned,
-            None => s2_send::host_result(&reply.result, SystemTime::now()),
+        let host = match s2_send::host_result(&reply.result, SystemTime::now()) {
+            _ if reply.login_failure.is_some() => FetchResult::Abandoned,
+            FetchResult::Response { status, .. }
+                if self.links.reach.accepted.iter().any(|it| it.contains(&status)) =>
+            {
+                FetchResult::Response { status: 200, retry_after_ms: None }
+            }
+            result => result,
         };
 
         // A small page may give up its request slot while its item keys are claimed.
@@ -270,9 +284,13 @@ impl Stages {
         let end = match reason {
             _ if plan.is_last() => End::Retired,
             NotRequested::Robots => {
-                let problem =
-                    "is disallowed by robots.txt; pass --ignore-robots --fresh if the site is yours";
-                self.reporter.warn_of_seed(work, format_args!("{problem}"));
+                let fresh = if self.links.checks() { "" } else { " --fresh" };
+                self.reporter.warn_of_seed(
+                    work,
+                    format_args!(
+                        "is disallowed by robots.txt; pass --ignore-robots{fresh} if the site is yours"
+                    ),
+                );
                 End::Refused(code)
             }
             NotRequested::Excluded => End::Refused(code),

@@ -7,9 +7,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{model::task::LeasedTask, politeness::FetchResult};
 
-const BUDGET_MS: u64 = 20_000;
-/// The least that a failure costs, for the waits that follow it. An answer earns as much back.
-const FAILURE_MS: u64 = 5_000;
+/// Also the time limit of one request.
+pub(crate) const BUDGET_MS: u64 = 20_000;
+/// The least that a failure costs, for the retry that follows it. An answer earns as much back.
+const FAILURE_MS: u64 = 2_000;
+/// An answer that takes no longer costs nothing.
+const SLOW_MS: u64 = 5_000;
 const MAX_HOSTS: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
 /// The sites of a crawl.
@@ -32,18 +35,16 @@ struct Account {
 }
 
 impl Account {
-    /// `imposed_ms` is the delay that the host has asked for, beyond the user's.
-    fn add(&mut self, result: FetchResult, imposed_ms: u64, now: u64) {
-        let took_ms = now.saturating_sub(self.started_ms);
+    /// `wait_ms` is how long the next request would have to wait for the host, beyond the user's delay.
+    fn add(&mut self, result: FetchResult, wait_ms: u64, now: u64) {
+        let spent_ms = now.saturating_sub(self.started_ms).saturating_add(wait_ms);
         self.lost_ms = match result {
             FetchResult::Abandoned => return,
-            FetchResult::Failed => self.lost_ms + took_ms.max(FAILURE_MS),
-            FetchResult::Response { status: 403 | 429 | 500.., retry_after_ms } => {
-                self.lost_ms.saturating_add(retry_after_ms.unwrap_or(0).max(took_ms).max(FAILURE_MS))
+            FetchResult::Failed | FetchResult::Response { status: 403 | 429 | 500.., .. } => {
+                self.lost_ms.saturating_add(spent_ms.max(FAILURE_MS))
             }
-            FetchResult::Response { .. } => {
-                (self.lost_ms + took_ms.max(imposed_ms)).saturating_sub(FAILURE_MS)
-            }
+            FetchResult::Response { .. } if spent_ms > SLOW_MS => self.lost_ms.saturating_add(spent_ms),
+            FetchResult::Response { .. } => self.lost_ms.saturating_sub(FAILURE_MS),
         };
     }
 
@@ -65,10 +66,10 @@ impl OutsideHosts {
     }
 
     /// Returns whether the host has used up its budget.
-    pub(super) fn on_result(&mut self, key: &[u8], result: FetchResult, imposed_ms: u64, now: u64) -> bool {
+    pub(super) fn on_result(&mut self, key: &[u8], result: FetchResult, wait_ms: u64, now: u64) -> bool {
         let Some(account) = self.hosts.get_mut(&xxh3_64(key)) else { return false };
         if !account.is_spent() {
-            account.add(result, imposed_ms, now);
+            account.add(result, wait_ms, now);
         }
         account.is_spent()
     }
@@ -84,20 +85,20 @@ mod tests {
 
     #[test]
     fn only_a_host_that_keeps_costing_time_is_given_up() {
-        let answer =
-            |status, seconds: u64| FetchResult::Response { status, retry_after_ms: Some(seconds * 1_000) };
-        for (results, took_ms, imposed_ms, requests) in [
-            (vec![answer(429, 3_600)], 0, 0, Some(1)),
-            (vec![answer(503, 0)], 0, 0, Some(4)),
+        let answer = |status| FetchResult::Response { status, retry_after_ms: None };
+        for (results, took_ms, wait_ms, requests) in [
+            (vec![answer(429)], 0, 3_600_000, Some(1)),
+            (vec![answer(503)], 0, 5_000, Some(4)),
+            (vec![answer(403)], 0, 0, Some(10)),
             (vec![FetchResult::Failed], 20_000, 0, Some(1)),
-            (vec![answer(200, 0)], 15_000, 0, Some(2)),
-            (vec![answer(200, 0)], 0, 30_000, Some(1)),
-            (vec![answer(200, 0), answer(404, 0)], 2_000, 2_000, None),
-            (vec![answer(200, 0), answer(429, 2)], 0, 0, None),
+            (vec![answer(200)], 15_000, 0, Some(2)),
+            (vec![answer(200)], 0, 30_000, Some(1)),
+            (vec![answer(200), answer(404)], 2_000, 2_000, None),
+            (vec![answer(200), answer(403)], 0, 0, None),
         ] {
             let mut account = Account::default();
             let spent_at = results.iter().cycle().take(100).position(|result| {
-                account.add(*result, imposed_ms, took_ms);
+                account.add(*result, wait_ms, took_ms);
                 account.is_spent()
             });
             assert_eq!(spent_at.map(|at| at + 1), requests, "{results:?}");

@@ -4,6 +4,7 @@
 //! After each `handle_*` call, drain [`HostScheduler::poll_return`] and [`HostScheduler::poll_start`], then call
 //! [`HostScheduler::claim_plan`] and [`HostScheduler::next_timeout`].
 
+pub(crate) mod balance;
 mod claims;
 mod classes;
 mod evidence;
@@ -132,6 +133,7 @@ pub struct HostScheduler {
     portion: Option<(f64, usize)>,
     /// In a cluster, this node's share of the hosts.
     share: Option<Share>,
+    balance: balance::Balance,
     change: Option<WeightChange>,
     /// Present if hosts share politeness limits.
     groups: Option<Groups>,
@@ -188,6 +190,7 @@ impl HostScheduler {
             limit: ConcurrencyLimit::new(limits.concurrency),
             portion: None,
             share: limits.poll_ms.map(Share::new),
+            balance: Default::default(),
             change: None,
             groups: None,
             run: 0,
@@ -462,8 +465,11 @@ impl HostScheduler {
     /// The result that the host's pace gets. A host that is written off is not waited for.
     fn charge_outside(&mut self, id: HostId, result: FetchResult, now: u64) -> FetchResult {
         let (Some(outside), Some(host)) = (&mut self.outside, self.hosts.get_mut(&id)) else { return result };
-        let imposed_ms = host.pace.delay_ms().saturating_sub(self.limits.pace.delay_ms);
-        host.is_written_off = outside.on_result(&host.lease.key, result, imposed_ms, now);
+        let mut pace = host.pace.clone();
+        pace.on_result(now, result);
+        let blocked_ms = pace.blocked_until(now).map_or(0, |until| until - now);
+        let wait_ms = blocked_ms.max(pace.delay_ms()).saturating_sub(self.limits.pace.delay_ms);
+        host.is_written_off = outside.on_result(&host.lease.key, result, wait_ms, now);
         if host.is_written_off { FetchResult::Abandoned } else { result }
     }
 
@@ -498,6 +504,9 @@ impl HostScheduler {
             _ => Arc::new(verdict),
         };
         let crawl_delay = self.crawl_delay(&verdict);
+        if let Some(host) = self.hosts.get_mut(&id) {
+            host.pace.set_crawl_delay(crawl_delay);
+        }
         let result = self.charge_outside(id, result, now);
         let Some(host) = self.hosts.get_mut(&id) else { return };
         host.in_flight = host.in_flight.saturating_sub(1);
@@ -507,7 +516,6 @@ impl HostScheduler {
         let unsent_probe =
             result == FetchResult::Abandoned && host.pace.breaker(now) == BreakerState::HalfOpen;
         host.pace.on_result(now, if unsent_probe { FetchResult::Failed } else { result });
-        host.pace.set_crawl_delay(crawl_delay);
         if redirected {
             host.pace.hold(now, host.pace.delay_ms());
         }

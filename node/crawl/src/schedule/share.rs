@@ -14,7 +14,7 @@ use super::{
 };
 
 /// Maximum step beyond the share.
-const MAX_BEYOND: usize = 256;
+pub(super) const MAX_BEYOND: usize = 256;
 /// When to release the surplus again, in milliseconds after this node started or another joined. It is not periodic,
 /// because every node has a surplus for as long as a member is down.
 const REBALANCE_AFTER_MS: [u64; 2] = [10_000, 60_000];
@@ -94,6 +94,11 @@ impl Share {
     pub(crate) fn hosts(&self) -> usize {
         let whole = self.hosts.div_ceil(self.crawlers);
         usize::try_from(self.part_of(whole)).unwrap_or(usize::MAX)
+    }
+
+    /// The hosts of all nodes.
+    pub(super) fn job_hosts(&self) -> u64 {
+        self.hosts
     }
 
     /// Scales `amount` by the weight, unless this is the only node.

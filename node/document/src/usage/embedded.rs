@@ -33,9 +33,7 @@ pub(super) fn reservation(file: &[u8]) -> Option<&'static str> {
         )
         .ok()
     });
-    if find(&metadata, NAMESPACE).or_else(|| find(&metadata, b"tdm:reservation")).is_none() {
-        return None;
-    }
+    find(&metadata, NAMESPACE).or_else(|| find(&metadata, b"tdm:reservation"))?;
     VALUE.as_ref()?.captures_iter(&metadata).map(|found| if &found[1] == b"1" { "1" } else { "0" }).max()
 }
 

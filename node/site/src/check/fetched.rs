@@ -137,6 +137,9 @@ impl<'i> Checker<'i> {
 fn cause(entry: &Entry, error: &str) -> String {
     match &entry.shortfall {
         _ if error == "robots" => "robots.txt disallows it".to_owned(),
+        _ if error == "host_blocked" && entry.is_external => {
+            "its host has refused requests, or taken too long".to_owned()
+        }
         Some(shortfall) if !error.starts_with("status_") => shortfall.cause.clone(),
         _ => error.replace('_', " "),
     }

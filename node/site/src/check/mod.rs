@@ -1,6 +1,7 @@
 //! Finds the broken links and anchors of a site, each with all pages that have it.
 
 mod fetched;
+mod places;
 mod tree;
 
 use std::{
@@ -15,7 +16,7 @@ use url::Url;
 
 pub use self::{
     fetched::run,
-    tree::{Layout, Tree},
+    tree::{Layout, NO_ADDRESS, Tree},
 };
 
 use crate::text::Text;

@@ -1,6 +1,7 @@
 //! Checks a built site on disk, as a static web server would serve it.
 
 use std::{
+    cell::LazyCell,
     collections::{BTreeMap, HashMap, HashSet},
     ffi::OsStr,
     fs::{self, File},
@@ -17,14 +18,15 @@ use url::{Position, Url};
 
 use super::{
     Fault, Findings, MAX_REFRESHES, Report, Silenced, Verdict, anchor_names, fault, fetched::Checker,
-    missing_anchor, not_requested, web_target,
+    missing_anchor, not_requested, places::Places, web_target,
 };
 use crate::{Index, Progress, text::Text};
 
 /// The address of a site whose own is not known. RFC 2606 reserves the name.
-const NO_ADDRESS: &str = "https://site.invalid/";
+pub const NO_ADDRESS: &str = "https://site.invalid/";
 const INDEXES: [&str; 2] = ["index.html", "index.htm"];
 const MAX_FILE_BYTES: u64 = 256 << 20;
+const MAX_PAGES: usize = 5_000_000;
 /// The files whose links are in memory before they are merged.
 const FILES_AT_ONCE: usize = 256;
 const IN_NAMES: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b'\\').add(b' ');
@@ -58,33 +60,42 @@ fn syntax_of(path: &Path) -> Option<Syntax> {
     }
 }
 
-/// Adds the pages at or below `path`. `seen` has the directories, to which symbolic links may lead again.
-fn find_pages(path: &Path, seen: &mut HashSet<(u64, u64)>, pages: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+/// Adds the pages at or below `path`. `above` has the directories above it, to which a symbolic link may lead back.
+fn find_pages(path: &Path, above: &mut HashSet<(u64, u64)>, pages: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     // The links to a dangling symbolic link are reported.
     let Ok(found) = path.metadata() else { return Ok(()) };
     if found.is_file() && syntax_of(path).is_some() {
         pages.push(path.to_owned());
     }
-    if !found.is_dir() || !seen.insert((found.dev(), found.ino())) {
+    ensure!(
+        pages.len() <= MAX_PAGES,
+        "there are over {MAX_PAGES} pages; check a part of them, with --root-dir"
+    );
+    let directory = (found.dev(), found.ino());
+    if !found.is_dir() || !above.insert(directory) {
         return Ok(());
     }
 
-    let mut entries = Vec::new();
     for entry in fs::read_dir(path).with_context(|| format!("cannot read `{}`", path.display()))? {
         let entry = entry?;
         if !entry.file_name().as_bytes().starts_with(b".") {
-            entries.push((entry.file_type()?.is_symlink(), entry.path()));
+            find_pages(&entry.path(), above, pages)?;
         }
     }
-    entries.sort();
-    entries.iter().try_for_each(|(_, path)| find_pages(path, seen, pages))
+    above.remove(&directory);
+    Ok(())
 }
 
-/// The lines are only those of a reference that is broken as it stands.
-fn target_with_lines(text: &Text, reference: &str) -> (Result<Url, Option<Fault<'static>>>, Vec<usize>) {
-    let target = web_target(text, reference);
-    let is_broken = matches!(&target, Err(Some(fault)) if fault.verdict == Verdict::Broken);
-    (target, if is_broken { text.lines_of(reference) } else { Vec::new() })
+/// Each reference's target, and its lines if it is broken as it stands.
+fn targets(text: &Text) -> Vec<(Result<Url, Option<Fault<'static>>>, Vec<usize>)> {
+    let places = LazyCell::new(|| Places::of(text));
+    let mut targets = Vec::new();
+    for reference in text.references() {
+        let target = web_target(text, &reference);
+        let is_broken = matches!(&target, Err(Some(fault)) if fault.verdict == Verdict::Broken);
+        targets.push((target, if is_broken { places.lines_of(&reference) } else { Vec::new() }));
+    }
+    targets
 }
 
 impl Layout {
@@ -104,10 +115,15 @@ impl Layout {
         Ok(self.base.join(&format!("./{}", percent_encode(below.as_os_str().as_bytes(), IN_NAMES)))?)
     }
 
+    fn is_on_host(&self, url: &Url) -> bool {
+        let [own, other] = [&self.base, url]
+            .map(|it| it[Position::BeforeHost..Position::AfterPort].trim_start_matches("www."));
+        own == other
+    }
+
     /// The path of a URL below the site's address. `None` if it is elsewhere.
     fn below<'u>(&self, url: &'u Url) -> Option<&'u str> {
-        let host = |url: &'u Url| url[Position::BeforeHost..Position::AfterPort].trim_start_matches("www.");
-        if host(url) != self.base[Position::BeforeHost..Position::AfterPort].trim_start_matches("www.") {
+        if !self.is_on_host(url) {
             return None;
         }
         let rest = url.path().strip_prefix(self.base.path().trim_end_matches('/'))?;
@@ -116,7 +132,7 @@ impl Layout {
 
     /// A link without its query and fragment, for the user.
     fn shown<'u>(&self, url: &'u Url) -> &'u str {
-        if self.base.as_str() == NO_ADDRESS { url.path() } else { &url[..Position::AfterPath] }
+        if url.as_str().starts_with(NO_ADDRESS) { url.path() } else { &url[..Position::AfterPath] }
     }
 
     /// The file that is served for a path, or why there is none.
@@ -210,9 +226,8 @@ impl Tree {
         progress: Progress<'_>,
     ) -> anyhow::Result<Self> {
         let mut unread = Vec::new();
-        let mut directories = HashSet::new();
         for path in paths {
-            find_pages(path, &mut directories, &mut unread)?;
+            find_pages(path, &mut HashSet::new(), &mut unread)?;
         }
         let mut tree =
             Self { layout, files: Vec::new(), pages: 0, links: BTreeMap::new(), others: Vec::new() };
@@ -228,11 +243,7 @@ impl Tree {
                 }
             }
 
-            let read = |file: &PathBuf| {
-                let text = tree.layout.read(file)?;
-                let references = text.references().into_iter();
-                anyhow::Ok(Vec::from_iter(references.map(|it| target_with_lines(&text, &it))))
-            };
+            let read = |file: &PathBuf| anyhow::Ok(targets(&tree.layout.read(file)?));
             let all = files.par_iter().map(read).collect::<anyhow::Result<Vec<_>>>()?;
             for (file, references) in files.into_iter().zip(all) {
                 let number = tree.files.len();
@@ -272,8 +283,12 @@ impl Tree {
 
     /// The links that only a request can check.
     pub fn outside_links(&self) -> Vec<Url> {
-        let mut links =
-            Vec::from_iter(self.links.keys().filter(|url| self.layout.below(url).is_none()).cloned());
+        let mut links = Vec::from_iter(
+            self.links
+                .keys()
+                .filter(|url| self.layout.below(url).is_none() && !url.as_str().starts_with(NO_ADDRESS))
+                .cloned(),
+        );
         for link in &mut links {
             link.set_fragment(None);
         }
@@ -296,8 +311,14 @@ impl Tree {
                     by_path.entry(path).or_default().push(link);
                     continue;
                 }
-                (None, Some(checker)) => checker.judge(link),
-                (None, None) => Some(not_requested(link)),
+                (None, Some(checker)) if !link.as_str().starts_with(NO_ADDRESS) => checker.judge(link),
+                _ if self.layout.is_on_host(link) => Some(fault(
+                    Verdict::Unverified,
+                    self.layout.shown(link),
+                    "skipped",
+                    "it is outside --base-url",
+                )),
+                _ => Some(not_requested(link)),
             };
             faults.extend(found.map(|fault| (link, fault)));
         }
@@ -326,14 +347,15 @@ impl Tree {
         let locate = |file: &usize| {
             let (path, name) = &self.files[*file];
             let text = self.layout.read(path)?;
-            let mut places = Vec::new();
+            let places = Places::of(&text);
+            let mut found = Vec::new();
             for reference in text.references() {
                 let fault = text.resolve(&reference).ok().and_then(|url| faults.get(&url));
                 if let Some(fault) = fault.filter(|fault| fault.verdict != Verdict::Skipped) {
-                    places.push((fault, name, text.lines_of(&reference)));
+                    found.push((fault, name, places.lines_of(&reference)));
                 }
             }
-            anyhow::Ok(places)
+            anyhow::Ok(found)
         };
         for (fault, name, lines) in
             with_faults.par_iter().map(locate).collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten()

@@ -54,7 +54,7 @@ const HIDING: [&str; 6] = [
 
 /// The options that choose the pages of a crawl, which a site on disk has no use for.
 const ONLY_FOR_URLS: &str =
-    "seeds scope include max-depth below-path try-sitemap render render-url render-step";
+    "seeds scope include max-pages max-depth below-path try-sitemap render render-url render-step";
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct CheckArgs {
@@ -78,8 +78,8 @@ pub(in crate::cli) struct CheckArgs {
 
 #[derive(clap::Args, Default, PartialEq)]
 struct OnDisk {
-    /// For a directory: the address that it will have. Links below that are looked up in the directory
-    #[arg(long, value_name = "URL", value_parser = |text: &str| resolve::seed(text))]
+    /// For a directory: the address that it will have, or its path. Links below that are looked up in the directory
+    #[arg(long, value_name = "URL", value_parser = base_url)]
     base_url: Option<Url>,
     /// For files: the top directory of their site [default: the directory that you name, or else the current one]
     #[arg(long, value_name = "DIR", hide_short_help = true)]
@@ -87,6 +87,13 @@ struct OnDisk {
     /// For a directory: the extensions that its server adds to a path without a file, such as html
     #[arg(long, value_name = "EXTENSION", value_delimiter = ',', hide_short_help = true)]
     fallback_extensions: Vec<String>,
+}
+
+fn base_url(text: &str) -> anyhow::Result<Url> {
+    if text.starts_with('/') && !text.starts_with("//") {
+        return Ok(Url::parse(check::NO_ADDRESS)?.join(text)?);
+    }
+    resolve::seed(text)
 }
 
 /// A status, or a range as lychee writes it.
@@ -140,10 +147,16 @@ pub(in crate::cli) fn run(
         options.job.no_sitemaps = true;
     }
     options.job.assets = true;
+    if !accept.is_empty() {
+        // The breaker would take accepted statuses for a block.
+        options.job.breaker_threshold.get_or_insert(0);
+    }
     let dir = super::temporary_directory()?;
     let mut config = super::site_crawl(options, dir.path())?;
     config.run.reach.preset = Some(Preset::Check);
     config.run.reach.is_offline = offline;
+    config.run.retry_statuses.retain(|status| !accept.iter().any(|it| it.contains(status)));
+    config.run.reach.accepted.clone_from(&accept);
     let silenced = Silenced { patterns: UrlPatterns::new(&config.job.exclude)?, statuses: accept };
     let ending = Ending { is_json: config.output.json, is_strict: strict };
 
@@ -162,7 +175,13 @@ impl OnDisk {
         for path in paths {
             let is_page =
                 [".html", ".htm", ".xhtml"].iter().any(|it| path.to_ascii_lowercase().ends_with(it));
-            let path = find(path.as_ref())?;
+            let mut path = PathBuf::from(path);
+            let real = find(&path)?;
+            // The links of a page are relative to the place of its name, which may be a symbolic link.
+            path = match (std::path::absolute(&path)?.parent(), path.file_name()) {
+                (Some(parent), Some(name)) if real.is_file() => find(parent)?.join(name),
+                _ => real,
+            };
             ensure!(
                 is_page || path.is_dir(),
                 "`{}` is not an HTML file; build the site and name its directory, or pass a list of URLs with --seeds",

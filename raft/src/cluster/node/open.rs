@@ -119,6 +119,7 @@ async fn open(
         paths: PathMonitor::new(peers.clone(), &config.listen, is_worker(&options.version)),
         findings: Mutex::default(),
         summary: Mutex::default(),
+        vacancies: Mutex::default(),
         peers,
         options,
         heartbeats: Heartbeats::default(),

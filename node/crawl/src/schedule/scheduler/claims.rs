@@ -94,15 +94,15 @@ impl HostScheduler {
         self.limits.concurrency * BASE_HOSTS_PER_SLOT
     }
 
-    fn max_hosts(&self) -> usize {
+    pub(super) fn max_hosts(&self) -> usize {
         if self.host_bytes >= MAX_HOST_BYTES {
             return self.base_hosts();
         }
         (self.limits.concurrency * MAX_HOSTS_PER_SLOT).min(MAX_HOSTS).max(self.base_hosts())
     }
 
-    /// How many new hosts this node could use, regardless of its share.
-    fn wanted_hosts(&self, now: u64) -> usize {
+    /// The slots that no host can use now.
+    pub(super) fn idle_slots(&self, now: u64) -> usize {
         // A pending group lookup takes a slot, or a slow resolver would be flooded.
         let lookups =
             self.groups.as_ref().map_or(0, |groups| self.hosts.len().saturating_sub(groups.members()));
@@ -112,8 +112,14 @@ impl HostScheduler {
             let slots = self.limits.pace.per_host.saturating_sub(host.in_flight) as usize;
             idle = idle.saturating_sub(slots.min(host.queue.len()));
         }
+        idle
+    }
+
+    /// How many new hosts this node could use, regardless of its share.
+    fn wanted_hosts(&self, now: u64) -> usize {
         let held = self.hosts.len();
-        let wanted = idle.max(usize::from(held < self.base_hosts()));
+        let takes_spare = held < self.base_hosts() && !self.balance.others_have_room();
+        let wanted = self.idle_slots(now).max(usize::from(takes_spare));
         let wanted = if self.batches_claims() { wanted * HOSTS_PER_IDLE_SLOT } else { wanted };
         // The replies of an embedded frontier pass through no frame.
         let per_claim = if self.share.is_some() { self.claim_size.limit() } else { claim_size::MAX_HOSTS };
@@ -141,6 +147,7 @@ impl HostScheduler {
         if let Some(share) = &mut self.share {
             share.on_claimed(self.brought);
         }
+        self.balance_claim(now);
         let is_drained =
             self.asked_keys && self.refills.is_empty() && next_due_ms.is_some_and(|after| after > 0);
         // If hosts were left to other nodes, let those claim first.

@@ -344,7 +344,7 @@ impl LinkCollector<'_> {
         if self.wants_assets() {
             let mut further = scan::css::page(&text.text, options.syntax);
             if self.rules.checks() {
-                further.extend(scan::previews::images(&text.text, options.syntax));
+                further.extend(scan::related::references(&text.text, options.syntax));
             }
             let scanned = page.links.iter().filter(|link| link.kind.is_asset()).map(|link| &*link.href);
             let named = scanned.chain(further.iter().map(String::as_str)).filter_map(absolute);
