@@ -92,6 +92,21 @@ def test_word_document():
     read(file.getvalue()[:200], kind=kind.removesuffix(".main+xml")).has(content=None).has_note("cannot read")
 
 
+def test_word_labels_that_are_hidden_or_not_stored():
+    def clause(content, mark=""):
+        return f'<w:p><w:pPr><w:numPr><w:numId w:val="1"/></w:numPr>{mark}</w:pPr>{content}</w:p>'
+
+    names, file = f'xmlns:w="{SCHEMAS}/wordprocessingml/2006/main"', io.BytesIO()
+    level = '<w:lvl w:ilvl="0"><w:start w:val="1"/><w:lvlText w:val="(%1)"/></w:lvl>'
+    body = clause("", "<w:rPr><w:vanish/></w:rPr>") + clause('<w:fldSimple w:instr="LISTNUM"/><w:r><w:t>Rent</w:t></w:r>')
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.writestr("[Content_Types].xml", f'<Types xmlns="{SCHEMAS}/package/2006/content-types"/>')
+        archive.writestr("word/document.xml", f"<w:document {names}><w:body>{body}</w:body></w:document>")
+        lists = f'<w:abstractNum w:abstractNumId="0">{level}</w:abstractNum><w:num w:numId="1"><w:abstractNumId w:val="0"/></w:num>'
+        archive.writestr("word/numbering.xml", f"<w:numbering {names}>{lists}</w:numbering>")
+    read(file.getvalue()).has(content="- (2) Rent").has_note("LISTNUM")
+
+
 def test_other_documents_get_a_note_and_other_files_do_not():
     body = b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1\0\0"
     read(body, kind="application/msword").has(content=None).has_note("only PDF, DOCX")

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from kit import Site, contains, json_response
+from kit import Response, Site, contains, json_response, wait_for
 from tables.harness import FIELDS, HITS, Postgres, Spider, hits
 from tables.healing import started
 
@@ -94,6 +94,24 @@ def test_a_shared_table_that_is_moved_without_the_sinks_state_keeps_its_rows():
         contains(first.stderr, "1 rows without a current item")
 
 
+def test_a_renamed_column_keeps_its_values():
+    database, site, spider = started()
+    database.sql(f"ALTER TABLE {TABLE} RENAME price TO price_2026; ALTER TABLE {TABLE} ALTER _data TYPE jsonb")
+    site.routes["/"] = hits([1, 2, 3, 4], 6)
+    assert not spider.round() and not spider.round()
+    assert database.rows(f"SELECT DISTINCT price, price_2026 FROM {TABLE}") == [{"price": 6, "price_2026": 5}]
+
+
+def test_a_restored_crawler_deletes_nothing_while_the_site_is_down():
+    database, site, spider = started([1])
+    restore = spider.backup()
+    site.routes["/"] = hits([1, 2])
+    spider.round()
+    restore()
+    site.routes["/"] = Response(status=500)
+    assert spider.round() and sorted(database.table()) == [1, 2]
+
+
 def test_the_loss_of_all_page_records_is_reported():
     database, _, spider = started()
     database.sql(f"TRUNCATE pages, {TABLE}, dolomedes_offsets")
@@ -145,6 +163,16 @@ def test_a_row_that_the_owner_has_locked_blocks_no_other():
     with blocked_by(database, f"SELECT 1 FROM {TABLE} WHERE id = 2 FOR UPDATE"):
         assert "table_differs" in spider.round() and database.table() == {1: 6, 2: 5, 3: 6, 4: 6}
     assert not spider.round() and database.table()[2] == 6
+
+
+def test_a_new_column_does_not_keep_readers_waiting():
+    database, site, spider = started()
+    spider.set_rules(site.url(), NOTED)
+    with blocked_by(database, f"SELECT count(*) FROM {TABLE}"):
+        child = spider.start("--refresh")
+        wait_for("the change", lambda: database.sql("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        assert len(database.table()) == 4
+    child.finish()
 
 
 class Owner:

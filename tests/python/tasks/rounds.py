@@ -53,6 +53,28 @@ def test_seeds_from_a_workbook_and_pages_as_a_table():
     assert sorted(page["title"] for page in json.loads(folder.files()["out.json"])) == ["A", "C"]
 
 
+def test_no_row_or_sheet_of_seeds_is_skipped_in_silence():
+    folder, site, book = Folder(), Site({"/a": html(""), "/b": html("")}), openpyxl.Workbook()
+    for row in [("#", "URL"), ("#N/A", site.url("/a")), ("#2", site.url("/b")), (3, "=B2")]:
+        book.active.append(row)
+    book.save(folder.path / "in.xlsx")
+    contains(folder.fetch("crawl", "--seeds", "in.xlsx", "--strict", code=3).stderr, "a formula")
+    assert site.requests("/a") and site.requests("/b")
+
+    book.create_sheet("More").append(["a.test", "b.test"])
+    book.save(folder.path / "in.xlsx")
+    contains(folder.fetch("crawl", "--seeds", "in.xlsx", code=2).stderr, "`More`")
+
+
+def test_sqlite_has_integers_and_no_rows_of_an_earlier_save():
+    folder, site = Folder(), Site({"/": listing({"Oak": 4})})
+    rules = rule_file(DESK, {"name": "page", "fields": {"title": {"css": "title"}}})
+    for expected in [("4",)], []:
+        folder.fetch("scrape", site.url(), "--rules", rules, "-o", "shop.db")
+        assert sqlite3.connect(folder.path / "shop.db").execute("SELECT '' || price FROM desk").fetchall() == expected
+        site.routes["/"] = html("Sold out", "Shop")
+
+
 @pytest.mark.parametrize("remedy", ["--refresh", "--reextract"])
 def test_edited_rules(remedy):
     folder = Folder()

@@ -46,8 +46,10 @@ impl Tables {
         };
         let is_whole = lines.as_ref().is_ok_and(|lines| lines.is_whole);
         let settled_ms = if is_idle { began_ms } else { began_ms.saturating_sub(MARGIN_MS) };
+        let counters = own.frontier.info(own.queue).await?.counters;
+        let has_all_pages = counters.dead == 0 && (counters.ready == 0 || !is_idle);
         let healed = match lines {
-            Ok(lines) => self.healer.run(lines, began_ms, settled_ms).await,
+            Ok(lines) => self.healer.run(lines, began_ms, settled_ms, has_all_pages).await,
             Err(error) => Err(error),
         };
         let all = healed.unwrap_or_else(|error| {
@@ -68,7 +70,9 @@ impl Tables {
                 reporter.watch.announce(&reporter.job, reporter.now_ms(), text);
             }
             if unknown > 0 && is_idle {
-                let origin = if is_whole {
+                let origin = if !has_all_pages {
+                    "pages that this round has not got, or another crawl"
+                } else if is_whole {
                     "another crawl or job of this name"
                 } else {
                     "records that were lost with a node"

@@ -94,14 +94,18 @@ fn read_sheet(workbook: &mut Workbook, name: String) -> anyhow::Result<Sheet> {
     let mut at = (0, 0);
     // The place of a first cell that would make its row a comment. It is one only if the row has no other cells.
     let mut comment = None;
-    while let Some(cell) = cells.next_cell()? {
-        let is_huge = matches!(cell.get_value(), DataRef::String(text) if text.len() > MAX_BYTES / 4);
+    while let Some(cell) = cells.next_cell_with_formula()? {
+        let is_huge = matches!(&cell.value, DataRef::String(text) if text.len() > MAX_BYTES / 4);
         ensure!(!is_huge, TOO_LARGE);
-        let value = Data::from(cell.get_value().clone()).to_string().replace(['\r', '\n'], " ");
+        let value = match (&cell.value, &cell.formula) {
+            // Libraries write formulas without their results. Where a URL is expected, this text gets a warning.
+            (DataRef::Empty, Some(_)) => "a formula without a saved result".to_owned(),
+            (value, _) => Data::from(value.clone()).to_string().replace(['\r', '\n'], " "),
+        };
         if value.is_empty() {
             continue;
         }
-        let (row, column) = cell.get_position();
+        let (row, column) = cell.pos;
         ensure!(
             row < ROWS && column < COLUMNS && (row, column) >= at,
             "the sheet `{}` is damaged; save it as CSV",
@@ -123,7 +127,10 @@ fn read_sheet(workbook: &mut Workbook, name: String) -> anyhow::Result<Sheet> {
             at.1 = 0;
         }
         *text += &",".repeat((column - at.1) as usize);
-        if value.contains([',', ';', '"', '\t']) || matches!(cell.get_value(), DataRef::Error(_)) {
+        if value.contains([',', ';', '"', '\t'])
+            || matches!(cell.value, DataRef::Error(_))
+            || column > 0 && field::has_scheme(&value)
+        {
             *text += &quoted(&value);
         } else {
             comment = (column == 0 && field::is_ignored(&value)).then_some(text.len());

@@ -62,6 +62,8 @@ pub(super) struct Truth<'a> {
     pub delivered_ms: u64,
     /// The items account for every row of the job up to this time.
     pub settled_ms: u64,
+    /// Whether no page has failed or is left. Otherwise a row that a restored crawl has forgotten may be from such a page.
+    pub has_all_pages: bool,
 }
 
 /// Some of the lines.
@@ -140,6 +142,7 @@ impl Healer {
         lines: ItemLines,
         delivered_ms: u64,
         settled_ms: u64,
+        has_all_pages: bool,
     ) -> anyhow::Result<Vec<Repairs>> {
         let healer = self.clone();
         let cancel = CancellationToken::new();
@@ -148,7 +151,12 @@ impl Healer {
         let work = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime
-                .block_on(cancel.run_until_cancelled(healer.heal(lines, delivered_ms, settled_ms)))
+                .block_on(cancel.run_until_cancelled(healer.heal(
+                    lines,
+                    delivered_ms,
+                    settled_ms,
+                    has_all_pages,
+                )))
                 .context("it was stopped")?
         };
         std::thread::Builder::new().name("sink".into()).spawn(move || drop(sender.send(work())))?;
@@ -160,6 +168,7 @@ impl Healer {
         lines: ItemLines,
         delivered_ms: u64,
         settled_ms: u64,
+        has_all_pages: bool,
     ) -> anyhow::Result<Vec<Repairs>> {
         let items = &CurrentItems::read(Lines::of(lines.files)?, &mut |_| {})?;
         let mut all = Vec::new();
@@ -168,6 +177,7 @@ impl Healer {
                 items,
                 stream,
                 delivered_ms,
+                has_all_pages,
                 settled_ms: if lines.is_whole { settled_ms } else { 0 },
             };
             let mut healed = spec.target.heal(&truth, &self.ca).await;

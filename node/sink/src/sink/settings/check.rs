@@ -48,7 +48,7 @@ pub async fn check_crawl(
     let mut warnings = Vec::new();
     for spec in settings.sinks.specs.iter().filter(|spec| used.is_empty() && spec.is_remote()) {
         if let Some(table) = spec.target.leftover(&schemas(spec, settings.rules)?, &ca, job).await? {
-            warnings.push(format!("warning: sink {}: the table {table} has rows of another crawl, which this one may update but never deletes; empty it, or choose another `?prefix=`", spec.name));
+            warnings.push(format!("warning: sink {}: the table {table} has rows of another crawl, of which this one updates and deletes those with the keys of its own items; empty it, or choose another `?prefix=`", spec.name));
         }
     }
     Ok(warnings)

@@ -52,7 +52,29 @@ pub(super) async fn read(
             }
         }
     }
+
+    for (name, (kind, comment)) in existing {
+        let is_loaded =
+            schema.columns.iter().any(|column| column.name == *name && sql::type_of(column) == *kind);
+        if comment.as_deref() == Some(FIELD_COMMENT) && !is_loaded {
+            let column = sql::quoted(name);
+            let rows = sample(client, table, &column, &format!("{column} IS NOT NULL")).await?;
+            let mut fields =
+                rows.iter().filter_map(|(_, data)| data.as_object()).flat_map(|data| data.keys());
+            if fields.any(|field| is_named_after(name, field)) {
+                claims.in_use.insert(name.clone());
+            }
+        }
+    }
     Ok(claims)
+}
+
+/// Whether we would give this name to a column of the field.
+fn is_named_after(column: &str, field: &str) -> bool {
+    const IN_SUFFIXES: [&str; 6] = ["", "string", "number", "date", "boolean", "list"];
+    let is_suffix =
+        |rest: &str| rest.starts_with('_') && rest.split('_').all(|word| IN_SUFFIXES.contains(&word));
+    column == sql::fitted(field) || column.strip_prefix(field).is_some_and(is_suffix)
 }
 
 async fn sample(client: &Client, table: &str, column: &str, condition: &str) -> Result<Vec<Row>, Error> {

@@ -110,7 +110,7 @@ impl Server {
                 Err(error) => error,
             },
             Err(error) => anyhow!(error).context(
-                "TLS failed; pass --ca-file, or add `?sslmode=prefer`, which does not check the server",
+                "TLS failed; pass --ca-file with the root and any intermediate certificate, or add `?sslmode=prefer`, which does not check the server",
             ),
         };
         if self.security == Security::Verified {

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use aws_lc_rs::digest::{SHA256, digest};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::sql::{Existing, FIELD_COMMENT, Load, quoted};
+use super::sql::{Existing, Load, quoted};
 use crate::sink::table::{Cell, Table};
 
 /// The columns that count besides the fields. The others say when and how an item was last read.
@@ -57,12 +57,11 @@ pub(super) fn of_items<'t>(table: &'t Table, load: &Load) -> Vec<(&'t str, i64)>
     rows
 }
 
-/// The same as an expression over the row `t`. `loaded` are the columns that items are written to.
+/// The same as an expression over the row `t`. `loaded` are the columns that items are written to, or that they clear.
 pub(super) fn expression(existing: &Existing, loaded: &std::collections::BTreeSet<String>) -> String {
     let mut parts = Vec::new();
-    for (name, (kind, comment)) in existing {
-        let is_field =
-            comment.as_deref() == Some(FIELD_COMMENT) || loaded.contains(name) && !name.starts_with('_');
+    for (name, (kind, _)) in existing {
+        let is_field = loaded.contains(name) && !name.starts_with('_');
         if !is_field && !OWN.contains(&name.as_str()) {
             continue;
         }

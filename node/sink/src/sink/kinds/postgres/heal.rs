@@ -71,7 +71,7 @@ pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<
                 *rows += 1;
                 *sum += i128::from(digest);
             }
-            expected.columns.extend(load.columns);
+            expected.columns.extend(load.columns.into_iter().chain(load.unused));
             expected.avoided.extend(load.avoided);
         }
     }
@@ -87,7 +87,7 @@ pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<
         let mut repairs = Repairs { table, ..Repairs::default() };
         for (owners, ours) in &expected.avoided {
             repairs.notes.push(format!(
-                "has a column `{owners}` that Dolomedes has not filled, so the field is in `{ours}`; rename one of them, or hand the column over with the comment '{FIELD_COMMENT}'"
+                "has a column `{owners}` that Dolomedes has not filled, so the field is in `{ours}`; rename the field, or hand the column over with the comment '{FIELD_COMMENT}'"
             ));
         }
         let mut comparison = Comparison { session, truth, rule, digest, repairs };
@@ -240,10 +240,11 @@ impl Comparison<'_> {
             &lines.iter().map(|line| serde_json::from_slice(line)).collect::<Result<Vec<_>, _>>()?;
         let (table, job) = (&self.repairs.table, &self.truth.stream.job);
         let is_ours = self.begin().await?;
+        let is_ours = if self.truth.has_all_pages { format!("t.{is_ours}") } else { "false".to_owned() };
         let wanted = format!(
             "(SELECT id, version AS _version, fetched_at AS _fetched_at \
              FROM json_to_recordset($2::json) AS line (id text, version bigint, fetched_at timestamptz)) s \
-             WHERE (t._id, t._job) = (s.id, $1) AND (t.{is_ours} OR {})",
+             WHERE (t._id, t._job) = (s.id, $1) AND ({is_ours} OR {})",
             replaces("s", "t")
         );
 
@@ -260,7 +261,7 @@ impl Comparison<'_> {
 
     async fn write(&mut self, table: &Table) -> anyhow::Result<()> {
         let load = self.session.prepare(&table.schema).await?;
-        let mut same = Vec::from_iter(load.unused.iter().map(|name| format!("t.{name} IS NULL")));
+        let mut same = Vec::from_iter(load.unused.iter().map(|name| format!("t.{} IS NULL", quoted(name))));
         for name in
             load.columns.iter().filter(|name| !name.starts_with('_') || digest::OWN.contains(&name.as_str()))
         {

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use tokio_postgres::{Client, Error, types::Type};
+use tokio_postgres::{Client, Error, error::SqlState, types::Type};
 
 use super::{
     claims,
@@ -25,6 +25,9 @@ use crate::sink::{
 };
 
 const MAX_CACHED_LOADS: usize = 256;
+/// How often, and at what interval, a change of a table tries for its lock.
+const CHANGE_ATTEMPTS: u32 = 20;
+const CHANGE_PAUSE: std::time::Duration = std::time::Duration::from_secs(2);
 /// How long a node may lag behind a deletion.
 const TOMBSTONE_AGE: &str = "90 days";
 
@@ -159,12 +162,27 @@ impl Session {
             return Ok(load);
         }
 
-        // Another node may be about to do the same.
-        self.client().batch_execute(&sql::begin(&table)).await?;
-        let load = self.names.load(schema, &self.layout(&table).await?, &claims)?;
-        let changed = self.client().batch_execute(&format!("{} COMMIT", load.changes)).await;
-        changed.with_context(|| format!("cannot create or change the table {table}"))?;
-        Ok(load)
+        let mut attempt = 1;
+        loop {
+            // Another node may be about to do the same.
+            self.client().batch_execute(&sql::begin(&table)).await?;
+            let load = self.names.load(schema, &self.layout(&table).await?, &claims)?;
+            // While a change waits for its lock, so does every reader of the table.
+            let change = format!("SET LOCAL lock_timeout = '1s'; {} COMMIT", load.changes);
+            let Err(error) = self.client().batch_execute(&change).await else { return Ok(load) };
+            let is_locked = error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE);
+            if !is_locked || attempt == CHANGE_ATTEMPTS {
+                let remedy = match (is_locked, layout.columns.is_empty()) {
+                    (true, _) => "; end the transaction that is using it".to_owned(),
+                    (false, true) => String::new(),
+                    (false, false) => format!("; have its owner do the equivalent of `{}`", load.changes),
+                };
+                return Err(error).context(format!("cannot create or change the table {table}{remedy}"));
+            }
+            self.client().batch_execute("ROLLBACK").await?;
+            tokio::time::sleep(CHANGE_PAUSE).await;
+            attempt += 1;
+        }
     }
 
     /// Prepares a table, and tries each kind of statement that delivery needs a right for.

@@ -34,13 +34,15 @@ pub(super) struct Layout {
     pub is_plain: bool,
 }
 
-/// What the rows say about the columns that have the name of a field.
+/// What the rows say about the columns.
 #[derive(Clone, Default)]
 pub(super) struct Claims {
     /// They are ours, although they lack [`FIELD_COMMENT`].
     pub adopted: BTreeSet<String>,
     /// The owner has given them another of our types.
     pub retyped: BTreeSet<String>,
+    /// They have the comment and a field's values, under that field's name. The owner may have renamed the others.
+    pub in_use: BTreeSet<String>,
 }
 
 /// Starts a transaction that excludes all others with this `lock`, and is durable when it commits. The timeout frees the lock of a
@@ -55,7 +57,7 @@ pub(super) fn begin(lock: &str) -> String {
 }
 
 /// The server would cut a long name in silence, and so could make two alike.
-fn fitted(name: &str) -> String {
+pub(super) fn fitted(name: &str) -> String {
     if name.len() <= MAX_NAME_BYTES {
         return name.to_owned();
     }
@@ -112,7 +114,7 @@ pub(super) struct Load {
     /// The temporary table that `copy` fills with items, and the statements that write all of those.
     pub stage: String,
     pub overwrite: String,
-    /// The quoted columns of former fields.
+    /// The columns of former fields.
     pub unused: Vec<String>,
     /// The owner's columns that have the name of a field, each with the column that the field has instead.
     pub avoided: Vec<(String, String)>,
@@ -217,11 +219,11 @@ impl Names {
 
         let mut updates: Vec<String> = names.iter().map(|name| format!("{name} = excluded.{name}")).collect();
         let mut unused = Vec::new();
-        for (name, (_, comment)) in existing {
+        for name in &claims.in_use {
             // The column of a removed or retyped field must not keep an old value.
-            if comment.as_deref() == Some(FIELD_COMMENT) && !names.contains(&quoted(name)) {
+            if !names.contains(&quoted(name)) {
                 updates.push(format!("{} = NULL", quoted(name)));
-                unused.push(quoted(name));
+                unused.push(name.clone());
             }
         }
         let updates = updates.join(", ");
@@ -304,7 +306,7 @@ fn column_name(
         let Some((found, _)) = existing.get(&name) else { return Ok(name) };
         if !column.is_field() {
             ensure!(
-                *found == wanted,
+                *found == wanted || wanted == "json" && found == "jsonb",
                 "the column `{name}` of {table} has type {found}, not {wanted}; {REMEDY}"
             );
             return Ok(name);
