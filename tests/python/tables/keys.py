@@ -8,7 +8,7 @@ import pyarrow.parquet
 import pytest
 
 from api.harness import three_nodes
-from kit import NOT_FOUND, Response, Site, dolomedes, html, json_response
+from kit import NOT_FOUND, Response, Site, contains, dolomedes, html, json_response
 from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Spider, hits, listing, prices
 
@@ -150,5 +150,6 @@ def test_a_job_keeps_its_table_through_the_loss_of_a_node(options):
     assert (spider.out / "gone.jsonl").read_text() == "mine"
     nodes[2].kill()
     run("cluster", "remove", max(it["id"] for it in json.loads(run("cluster", "status", "--json"))["nodes"]), "--refetch")
-    run("job", "wait", "a", "--strict")
+    contains(run("job", "wait", "a"), "records_lost")
     assert prices(json_lines(run("job", "items", "a"))) == expected
+    run("job", "refresh", "a", "--wait", "--strict")

@@ -155,7 +155,6 @@ pub(in crate::cli) fn run(
     let mut config = super::site_crawl(options, dir.path())?;
     config.run.reach.preset = Some(Preset::Check);
     config.run.reach.is_offline = offline;
-    config.run.retry_statuses.retain(|status| !accept.iter().any(|it| it.contains(status)));
     config.run.reach.accepted.clone_from(&accept);
     let silenced = Silenced { patterns: UrlPatterns::new(&config.job.exclude)?, statuses: accept };
     let ending = Ending { is_json: config.output.json, is_strict: strict };

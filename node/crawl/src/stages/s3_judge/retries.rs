@@ -19,6 +19,8 @@ pub(crate) struct Retries {
     pub max_attempts: u32,
     pub first_delay_ms: u64,
     statuses: Vec<u16>,
+    /// See `check --accept`.
+    accepted: Vec<std::ops::RangeInclusive<u16>>,
     /// See [`Cause::attempts`].
     nothing_reached: AtomicBool,
 }
@@ -29,6 +31,7 @@ impl Retries {
             max_attempts: run.max_attempts,
             first_delay_ms: run.retry_delay_ms,
             statuses: run.retry_statuses.clone(),
+            accepted: run.reach.accepted.clone(),
             nothing_reached: nothing_reached.into(),
         }
     }
@@ -56,7 +59,8 @@ impl Retries {
         failure: Option<&FetchFailure>,
     ) -> Option<Again> {
         let attempts = failure.map_or(self.max_attempts, |failure| self.attempts(&Cause::of(failure)));
-        if plan.work.failures.saturating_add(1) >= attempts {
+        let is_accepted = matches!(code, ErrorCode::Status(status) if self.accepted.iter().any(|it| it.contains(&status)));
+        if is_accepted || plan.work.failures.saturating_add(1) >= attempts {
             return None;
         }
         let after_ms = retry_delay_ms(self.first_delay_ms, plan.work.failures, plan.identity as u64);
