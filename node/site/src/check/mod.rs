@@ -99,7 +99,9 @@ fn missing_anchor<'i>(verdict: Verdict, page: &str, name: &str) -> Fault<'i> {
 }
 
 /// The target of a reference if it can be requested, or else what to say about it.
-fn web_target<'i>(text: &Text, reference: &str) -> Result<Url, Option<Fault<'i>>> {
+type Target<'i> = Result<Url, Option<Fault<'i>>>;
+
+fn web_target<'i>(text: &Text, reference: &str) -> Target<'i> {
     let mut url = text.resolve(reference).map_err(|error| {
         fault(Verdict::Broken, reference, "invalid_url", &format!("it is not a URL: {error}"))
     })?;

@@ -17,7 +17,7 @@ use rayon::prelude::*;
 use url::{Position, Url};
 
 use super::{
-    Fault, Findings, MAX_REFRESHES, Report, Silenced, Verdict, anchor_names, fault, fetched::Checker,
+    Fault, Findings, MAX_REFRESHES, Report, Silenced, Target, Verdict, anchor_names, fault, fetched::Checker,
     missing_anchor, not_requested, places::Places, web_target,
 };
 use crate::{Index, Progress, text::Text};
@@ -87,7 +87,7 @@ fn find_pages(path: &Path, above: &mut HashSet<(u64, u64)>, pages: &mut Vec<Path
 }
 
 /// Each reference's target, and its lines if it is broken as it stands.
-fn targets(text: &Text) -> Vec<(Result<Url, Option<Fault<'static>>>, Vec<usize>)> {
+fn targets(text: &Text) -> Vec<(Target<'static>, Vec<usize>)> {
     let places = LazyCell::new(|| Places::of(text));
     let mut targets = Vec::new();
     for reference in text.references() {

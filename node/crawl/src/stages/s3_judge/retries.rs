@@ -59,7 +59,8 @@ impl Retries {
         failure: Option<&FetchFailure>,
     ) -> Option<Again> {
         let attempts = failure.map_or(self.max_attempts, |failure| self.attempts(&Cause::of(failure)));
-        let is_accepted = matches!(code, ErrorCode::Status(status) if self.accepted.iter().any(|it| it.contains(&status)));
+        let is_accepted =
+            matches!(code, ErrorCode::Status(status) if self.accepted.iter().any(|it| it.contains(&status)));
         if is_accepted || plan.work.failures.saturating_add(1) >= attempts {
             return None;
         }

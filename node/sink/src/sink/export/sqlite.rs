@@ -49,15 +49,26 @@ impl Export<'_> {
             let columns = Vec::from_iter(schema.columns.iter().map(|column| quote(&column.name))).join(", ");
             prepare(&transaction, &rule, &schema, &columns)?;
 
+            // SQLite divides integers without a remainder, so a column that has any fraction has only real numbers.
+            let mut are_whole = vec![true; schema.columns.len()];
+            self.in_groups(Some(&rule), &schema, |table| {
+                for cells in table.rows() {
+                    for (cell, is_whole) in cells.iter().zip(&mut are_whole) {
+                        *is_whole &= !matches!(cell, Cell::Number(value) if value.fract() != 0.0 || value.abs() > MAX_EXACT);
+                    }
+                }
+                Ok(())
+            })?;
+
             let marks = vec!["?"; schema.columns.len()].join(", ");
             let mut insert =
                 transaction.prepare(&format!("INSERT INTO {} ({columns}) VALUES ({marks})", quote(&rule)))?;
             self.in_groups(Some(&rule), &schema, |table| {
                 for cells in table.rows() {
-                    let values = cells.iter().map(|cell| match cell {
+                    let values = cells.iter().zip(&are_whole).map(|(cell, is_whole)| match cell {
                         Cell::Bool(value) => ValueRef::Integer((*value).into()),
                         Cell::Integer(value) => ValueRef::Integer(*value),
-                        Cell::Number(value) if value.fract() == 0.0 && value.abs() <= MAX_EXACT => {
+                        Cell::Number(value) if *is_whole => {
                             ValueRef::Integer(*value as i64)
                         }
                         Cell::Number(value) => ValueRef::Real(*value),
