@@ -24,12 +24,15 @@ NOT_COMPARED = {
     "bench sink": "it needs a database, whose tests read its JSON",
     "generate man": "its pages are for people",
 }
+# Wrong results of a release. docs/upgrading.md has the step to take.
+CORRECTED = re.compile(r"sqlite \w+ \.\w+: (NoneType or )?float became (NoneType or )?int$")
 
 
 def test_results_keep_their_shapes():
     current = command_surface.describe(ROOT / "node/python")
     for old in released("shapes.json"):
         found = [f"{line}: {each}" for line, shape in old.items() for each in shapes.breaks(shape, current[line])]
+        found = [each for each in found if not CORRECTED.search(each)]
         assert not found, "\n".join(found)
 
 
