@@ -10,6 +10,9 @@ use super::{
     v1::{NewMessage, PutStatus},
 };
 
+/// How much longer than its linger a small batch waits for the answer to an earlier one.
+const LINGERS_PER_FLIGHT: u32 = 8;
+
 /// Batching limits of a producer.
 #[derive(Clone, Copy, Debug)]
 pub struct ProducerOptions {
@@ -17,7 +20,7 @@ pub struct ProducerOptions {
     pub messages: usize,
     /// Maximum bytes per request.
     pub bytes: usize,
-    /// How long a batch waits for more messages.
+    /// How long a batch waits for more messages. While a request is in flight, a small one waits up to eight times as long.
     pub linger: Duration,
     /// Maximum requests in flight.
     pub in_flight: usize,
@@ -88,6 +91,11 @@ async fn pack(
         // Wait for a free slot first, so that messages that arrive meanwhile join this request.
         if flights.len() >= options.in_flight.max(1) {
             let _ = flights.join_next().await;
+        }
+        // Without this, a steady producer sends many small requests, each of which costs the cluster a log entry.
+        while flights.try_join_next().is_some() {}
+        if !flights.is_empty() && receiver.len() < options.messages / 4 {
+            let _ = tokio::time::timeout(options.linger.saturating_mul(LINGERS_PER_FLIGHT), flights.join_next()).await;
         }
         while messages.len() < options.messages {
             let next = match receiver.try_recv() {

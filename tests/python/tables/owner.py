@@ -251,7 +251,7 @@ def test_an_owner_who_does_such_things_at_random(seed):
     as_guest(database, spider)
     # The role may add columns, and policies apply to it.
     database.sql("CREATE ROLE keeper; GRANT keeper TO guest")
-    owner = Owner(database, chance)
+    owner, is_noted = Owner(database, chance), False
     for night in range(6):
         owner.act()
         if owner.table == TABLE:
@@ -259,6 +259,7 @@ def test_an_owner_who_does_such_things_at_random(seed):
                 database.sql(f"ALTER TABLE {table} OWNER TO keeper, FORCE ROW LEVEL SECURITY")
             if chance.random() < 0.3:
                 spider.set_rules(site.url(), NOTED)
+                is_noted = True
         prices.update({key: chance.randrange(10, 50) for key in chance.sample(sorted(prices), 4)} | {10 + night: 5})
         del prices[chance.choice(sorted(prices))]
 
@@ -267,6 +268,7 @@ def test_an_owner_who_does_such_things_at_random(seed):
         after = owner.data()
         for key, values in before.items():
             assert after.get(key, values) == values and (key in after or key < 1000 and key not in prices), key
-        ours = {row["id"]: row["price"] for row in database.rows(f"SELECT id, price FROM {owner.table} WHERE id < 1000")}
-        assert (ours != prices) == ("table_differs" in kinds), spider.shortfalls
+        rows = database.rows(f"SELECT id, price, _data FROM {owner.table} WHERE id < 1000")
+        is_right = {row["id"]: row["price"] for row in rows} == prices and all(("note" in row["_data"]) == is_noted for row in rows)
+        assert is_right != ("table_differs" in kinds), spider.shortfalls
         assert kinds <= ({"table_differs", "sink_rejected"} if owner.has_obstacle else set()), spider.shortfalls
