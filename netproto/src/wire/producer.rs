@@ -95,7 +95,9 @@ async fn pack(
         // Without this, a steady producer sends many small requests, each of which costs the cluster a log entry.
         while flights.try_join_next().is_some() {}
         if !flights.is_empty() && receiver.len() < options.messages / 4 {
-            let _ = tokio::time::timeout(options.linger.saturating_mul(LINGERS_PER_FLIGHT), flights.join_next()).await;
+            let _ =
+                tokio::time::timeout(options.linger.saturating_mul(LINGERS_PER_FLIGHT), flights.join_next())
+                    .await;
         }
         while messages.len() < options.messages {
             let next = match receiver.try_recv() {

@@ -220,6 +220,10 @@ class CrawlOptions(SharedOptions, total=False):
     """At the end, write the current items, or without rules the pages, to this file: .csv, .json, .jsonl, .parquet, .xlsx or .sqlite."""
     reextract: bool
     """Like --refresh, but read the pages from this crawl's WARC files and download nothing, as after an edit of the rules."""
+    apply: bool
+    """Remove the seeds, `start` URLs, exclusions and sinks of earlier runs that this one lacks, and show the difference."""
+    dry_run: bool
+    """With --apply, only show the difference."""
     http_listen: str
     """Serve the dashboard, /metrics, /healthz, /readyz and, on a node, the HTTP API on this address; port 0 picks a free port."""
     http_cert: Path
@@ -371,6 +375,8 @@ KINDS: dict[str, tuple[str, bool]] = {
     "config": ("FILE", False),
     "save": ("FILE", False),
     "reextract": ("", False),
+    "apply": ("", False),
+    "dry_run": ("", False),
     "http_listen": ("HOST:PORT", False),
     "http_cert": ("FILE", False),
     "http_key": ("FILE", False),

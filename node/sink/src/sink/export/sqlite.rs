@@ -68,9 +68,7 @@ impl Export<'_> {
                     let values = cells.iter().zip(&are_whole).map(|(cell, is_whole)| match cell {
                         Cell::Bool(value) => ValueRef::Integer((*value).into()),
                         Cell::Integer(value) => ValueRef::Integer(*value),
-                        Cell::Number(value) if *is_whole => {
-                            ValueRef::Integer(*value as i64)
-                        }
+                        Cell::Number(value) if *is_whole => ValueRef::Integer(*value as i64),
                         Cell::Number(value) => ValueRef::Real(*value),
                         Cell::Text(range) => table.text(range).into(),
                         Cell::Null | Cell::Time(_) | Cell::List(_) => ValueRef::Null,
