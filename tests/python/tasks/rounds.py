@@ -75,6 +75,24 @@ def test_sqlite_has_integers_and_no_rows_of_an_earlier_save():
         site.routes["/"] = html("Sold out", "Shop")
 
 
+@pytest.mark.parametrize("column", ["note", '"note" TEXT', "note TEXT NOT NULL DEFAULT 'none'"])
+def test_sqlite_keeps_the_values_in_a_column_of_the_user(column):
+    folder, site = Folder(), Site({"/": listing({"Oak": 4})})
+
+    def save(fields, **expected):
+        rules = rule_file({**DESK, "fields": {name: DESK["fields"][name] for name in fields}})
+        return folder.fetch("scrape", site.url(), "--rules", rules, "-o", "shop.db", **expected)
+
+    save(["name", "price"])
+    database = sqlite3.connect(folder.path / "shop.db")
+    database.executescript(f"ALTER TABLE desk ADD {column}; ALTER TABLE desk ADD loud AS (upper(name))")
+    save(["name"])
+    database.executescript("UPDATE desk SET note = 'ordered'")
+    site.routes["/"] = listing({"Ash": 5})
+    contains(save(["name"], code=1).stderr, "your column `note`")
+    assert database.execute("SELECT loud, price, note FROM desk").fetchall() == [("OAK", None, "ordered")]
+
+
 @pytest.mark.parametrize("remedy", ["--refresh", "--reextract"])
 def test_edited_rules(remedy):
     folder = Folder()

@@ -36,8 +36,10 @@ impl Export<'_> {
         // A rule that has found nothing must not show the rows of an earlier save. Other tables may be another crawl's.
         for rule in self.rules.into_iter().flat_map(|rules| rules.rules.item_types().into_keys()) {
             let is_wanted = self.rule.is_none_or(|wanted| wanted == rule);
-            if is_wanted && definition(&transaction, &rule)?.is_some_and(|it| it.contains(MARK)) {
-                transaction.execute_batch(&format!("DELETE FROM {}", quote(&rule)))?;
+            let found = definition(&transaction, &rule)?.filter(|it| is_wanted && it.contains(MARK));
+            if let Some(definition) = found {
+                let schema = all.iter().find(|(name, _)| **name == rule).map(|(_, schema)| schema);
+                delete_rows(&transaction, &rule, &definition, schema)?;
             }
         }
         for (rule, schema) in all {
@@ -94,7 +96,7 @@ fn prepare(database: &Connection, name: &str, schema: &Schema, columns: &str) ->
         "it has a table `{name}` that Dolomedes did not create; rename that, or choose another file"
     );
 
-    database.execute_batch(&format!("DELETE FROM {table}"))?;
+    delete_rows(database, name, &definition, Some(schema))?;
     let mut known = database.prepare("SELECT 1 FROM pragma_table_info(?) WHERE name = ? COLLATE NOCASE")?;
     for column in &schema.columns {
         if !known.exists([name, &column.name])? {
@@ -102,4 +104,37 @@ fn prepare(database: &Connection, name: &str, schema: &Schema, columns: &str) ->
         }
     }
     Ok(())
+}
+
+/// Empties one of our tables, unless that would lose values in a column that the user has added.
+fn delete_rows(
+    database: &Connection,
+    name: &str,
+    definition: &str,
+    schema: Option<&Schema>,
+) -> anyhow::Result<()> {
+    let table = quote(name);
+    // Generated columns are not listed.
+    let mut columns = database.prepare("SELECT name, dflt_value FROM pragma_table_info(?)")?;
+    for column in columns.query_map([name], |row| Ok((row.get(0)?, row.get(1)?)))? {
+        let (column, default): (String, Option<String>) = column?;
+        let quoted = quote(&column);
+        let is_field =
+            schema.is_some_and(|it| it.columns.iter().any(|field| field.name.eq_ignore_ascii_case(&column)));
+        // The column of a former field has only its quoted name in the definition.
+        let was_field = [',', ')'].iter().any(|end| definition.contains(&format!(" {quoted}{end}")));
+        if is_field || was_field {
+            continue;
+        }
+
+        let default = default.as_deref().unwrap_or("NULL");
+        let filled =
+            format!("SELECT 1 FROM {table} WHERE {quoted} IS NOT NULL AND {quoted} IS NOT ({default})");
+        ensure!(
+            !database.prepare(&filled)?.exists([])?,
+            "replacing the rows of `{name}` would delete the values in your column `{column}`; move them to a table of \
+             their own and drop the column, or choose another file"
+        );
+    }
+    Ok(database.execute_batch(&format!("DELETE FROM {table}"))?)
 }
