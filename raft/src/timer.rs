@@ -20,7 +20,11 @@ pub fn interval(period: Duration) -> Interval {
 
 /// Sleeps until the next aligned deadline, which is at most `period` away.
 pub async fn next_tick(period: Duration) {
-    tokio::time::sleep_until(last_deadline(period) + period).await;
+    tokio::time::sleep_until(next_deadline(period)).await;
+}
+
+pub(crate) fn next_deadline(period: Duration) -> Instant {
+    last_deadline(period) + period
 }
 
 fn last_deadline(period: Duration) -> Instant {

@@ -37,6 +37,13 @@ pub(crate) fn pause_after_poll(took: Duration) -> Duration {
 /// The outcome of a command.
 pub(crate) type Answer = Result<Reply, SubmitError>;
 
+/// Whether a command may wait for its group's next log entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    Now,
+    Later,
+}
+
 /// A handle for commands and reads on a job's queue. Cheap to clone.
 #[derive(Clone)]
 pub enum Frontier {
@@ -101,6 +108,10 @@ impl Frontier {
     /// # Errors
     /// [`SubmitError::Unknown`] only for claims.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
+        self.submit_with(Urgency::Now, command).await
+    }
+
+    pub(crate) async fn submit_with(&self, urgency: Urgency, command: Command) -> Answer {
         let shared = match self {
             Self::Embedded(group) => {
                 return match empty_claim(group, &command) {
@@ -111,18 +122,27 @@ impl Frontier {
             Self::Cluster(shared) => shared,
         };
         let idempotent = !matches!(command, Command::Claim { .. });
-        shared.with_retries(idempotent, || shared.node.submit(shared.group, command.clone())).await
+        let (node, group) = (&shared.node, shared.group);
+        // Only a job with shards spreads its commands so thinly over groups that each would get an entry of its own.
+        if urgency == Urgency::Later && shared.shard.is_some() {
+            return shared.with_retries(idempotent, || node.submit_later(group, command.clone())).await;
+        }
+        shared.with_retries(idempotent, || node.submit(group, command.clone())).await
     }
 
     /// Submits commands that are applied in this order, and returns an answer for each. In an embedded queue they share a log entry.
-    pub(crate) async fn submit_in_order(&self, commands: Vec<Command>) -> Vec<Answer> {
+    pub(crate) async fn submit_in_order(&self, urgency: Urgency, commands: Vec<Command>) -> Vec<Answer> {
         if let Self::Embedded(group) = self {
             return group.submit_together(commands).await;
         }
         let mut answers: Vec<Answer> = Vec::with_capacity(commands.len());
         for command in commands {
             let has_failed = answers.last().is_some_and(Result::is_err);
-            answers.push(if has_failed { Err(SubmitError::Closed) } else { self.submit(command).await });
+            answers.push(if has_failed {
+                Err(SubmitError::Closed)
+            } else {
+                self.submit_with(urgency, command).await
+            });
         }
         answers
     }
@@ -165,13 +185,13 @@ impl Frontier {
     }
 
     /// Submits a claim that follows an empty one. The local replica may know that this one is empty too.
-    pub(crate) async fn poll_claim(&self, claim: Command) -> Result<Reply, SubmitError> {
+    pub(crate) async fn poll_claim(&self, urgency: Urgency, claim: Command) -> Result<Reply, SubmitError> {
         if let Self::Cluster(shared) = self
             && let Some(claimed) = shared.node.poll_claim(shared.group, &claim).await
         {
             return Ok(Reply::Claimed(claimed));
         }
-        self.submit(claim).await
+        self.submit_with(urgency, claim).await
     }
 
     fn shard(&self) -> Option<(&Shared, &ShardOf)> {

@@ -51,6 +51,10 @@ pub(super) enum ForwardedRequest {
     Shards(Query),
     /// See [`State::outlooks`]. Needs cluster version 4.
     Outlooks(String),
+    /// See [`Group::submit_later`]. Needs cluster version 6, like the following.
+    SubmitLater(Box<Operation>),
+    /// The version and value of a checkpoint.
+    VersionedCheckpoint(String),
 }
 
 /// The leader's response.
@@ -82,13 +86,16 @@ pub(super) enum ForwardedResponse {
     Shards(Box<Report>),
     /// To [`ForwardedRequest::Outlooks`], with the applied index at which they were read.
     Outlooks(u64, Vec<Outlook>),
+    /// To [`ForwardedRequest::VersionedCheckpoint`].
+    VersionedCheckpoint(Option<(u64, Bytes)>),
 }
 
 impl ForwardedRequest {
     /// Executes the request, or fails with [`SubmitError::NotLeader`]. Reads are linearizable.
     pub(super) async fn answer(self, group: &Group) -> Result<ForwardedResponse, SubmitError> {
+        let can_wait = matches!(self, Self::SubmitLater(_));
         match self {
-            Self::Submit(command) => {
+            Self::Submit(command) | Self::SubmitLater(command) => {
                 // A former leader may be wrong, which costs its caller one more poll.
                 let leads = group.watch().borrow().leads;
                 if leads
@@ -98,7 +105,7 @@ impl ForwardedRequest {
                     return Ok(ForwardedResponse::Reply(Box::new(Reply::Claimed(claimed))));
                 }
                 return group
-                    .submit_operation(*command)
+                    .submit_operation(*command, can_wait)
                     .await
                     .map(|reply| ForwardedResponse::Reply(Box::new(reply)));
             }
@@ -123,7 +130,11 @@ impl ForwardedRequest {
             reading.view_at(|reader, generation, applied| {
                 let state = State::new(reader, number, generation).at(now);
                 Ok(match &self {
-                    Self::Submit(_) | Self::WriteBarrier | Self::LiftBarrier(_) | Self::ExcludedAt(_) => None,
+                    Self::Submit(_)
+                    | Self::SubmitLater(_)
+                    | Self::WriteBarrier
+                    | Self::LiftBarrier(_)
+                    | Self::ExcludedAt(_) => None,
                     Self::Placement => Some(ForwardedResponse::Placement(Box::new(state.placement()?))),
                     Self::Delivered(worker) => {
                         Some(ForwardedResponse::Delivered(state.delivered_upto(*worker)?))
@@ -147,6 +158,10 @@ impl ForwardedRequest {
                     Self::Consumer(worker) => Some(ForwardedResponse::Consumer(state.consumer(*worker)?)),
                     Self::Checkpoint(name) => {
                         Some(ForwardedResponse::Checkpoint(state.checkpoint(name)?.map(|found| found.value)))
+                    }
+                    Self::VersionedCheckpoint(name) => {
+                        let found = state.checkpoint(name)?.map(|found| (found.version, found.value));
+                        Some(ForwardedResponse::VersionedCheckpoint(found))
                     }
                     Self::Token(hash) => {
                         let in_time = |token: &TokenInfo| token.expires_at.is_none_or(|end| end > now);
@@ -199,19 +214,16 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
         ForwardedRequest::Delivered(worker) => to.u8(11).uint(*worker),
         ForwardedRequest::Shards(query) => to.u8(12).bytes(&query.encode_to_vec()),
         ForwardedRequest::Outlooks(prefix) => to.u8(13).str(prefix),
+        ForwardedRequest::SubmitLater(command) => {
+            to.u8(14).bytes(&encode_operations(0, std::slice::from_ref(command)))
+        }
+        ForwardedRequest::VersionedCheckpoint(name) => to.u8(15).str(name),
     };
 }
 
 pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, DecodeError> {
     Ok(match from.u8()? {
-        1 => {
-            let (_, commands) = decode_operations(Bytes::copy_from_slice(from.bytes()?))?;
-            let mut commands = commands.into_iter();
-            match (commands.next(), commands.next()) {
-                (Some(command), None) => ForwardedRequest::Submit(Box::new(command)),
-                _ => return Err(from.error("one command is expected")),
-            }
-        }
+        1 => ForwardedRequest::Submit(operation(from)?),
         2 => ForwardedRequest::Queues(from.str()?.to_owned()),
         3 => ForwardedRequest::Queue(from.str()?.to_owned()),
         4 => ForwardedRequest::Consumer(from.uint()?),
@@ -226,8 +238,18 @@ pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, Decode
             ForwardedRequest::Shards(Query::decode(from.bytes()?).map_err(|_| from.error("malformed query"))?)
         }
         13 => ForwardedRequest::Outlooks(from.str()?.to_owned()),
+        14 => ForwardedRequest::SubmitLater(operation(from)?),
+        15 => ForwardedRequest::VersionedCheckpoint(from.str()?.to_owned()),
         _ => return Err(from.error("unknown forwarded request type")),
     })
+}
+
+fn operation(from: &mut Decoder<'_>) -> Result<Box<Operation>, DecodeError> {
+    let (_, commands) = decode_operations(Bytes::copy_from_slice(from.bytes()?))?;
+    match <[Operation; 1]>::try_from(commands) {
+        Ok([command]) => Ok(Box::new(command)),
+        Err(_) => Err(from.error("one command is expected")),
+    }
 }
 
 fn put_barrier<'a>(to: &'a mut Encoder, hold: &WriteBarrier) -> &'a mut Encoder {
@@ -279,6 +301,9 @@ pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse
                 to.option(outlook.due_ms, |to, due_ms| _ = to.uint(due_ms));
                 to.uint(outlook.refreshes).bool(outlook.reached_nothing);
             });
+        }
+        Ok(ForwardedResponse::VersionedCheckpoint(found)) => {
+            to.u8(20).option(found.as_ref(), |to, (version, value)| _ = to.uint(*version).bytes(value));
         }
         Err(SubmitError::Closed) => _ = to.u8(10),
         Err(SubmitError::NotLeader { leader }) => {
@@ -350,6 +375,9 @@ pub(super) fn response(
                     reached_nothing: from.bool()?,
                 })
             })?,
+        ),
+        20 => ForwardedResponse::VersionedCheckpoint(
+            from.option(|from| Ok((from.uint()?, Bytes::copy_from_slice(from.bytes()?))))?,
         ),
         _ => return Err(from.error("unknown forwarded response type")),
     }))
@@ -451,13 +479,15 @@ mod tests {
             let held = WriteBarrier { term: worker, number: epoch, applied: upto };
             let command = Command::Recall { queue: upto, worker, from: RequeueFrom::default(), limit: 7 };
             for one in [
-                ForwardedRequest::Submit(Box::new(command.into())),
+                ForwardedRequest::Submit(Box::new(command.clone().into())),
+                ForwardedRequest::SubmitLater(Box::new(command.into())),
                 ForwardedRequest::Queues("job/".to_owned()),
                 ForwardedRequest::Queue("job/x".to_owned()),
                 ForwardedRequest::Consumer(worker),
                 ForwardedRequest::Token([worker.to_be_bytes()[7]; 32]),
                 ForwardedRequest::WriteBarrier,
                 ForwardedRequest::LiftBarrier(held),
+                ForwardedRequest::VersionedCheckpoint("job/x/notices".to_owned()),
                 ForwardedRequest::Placement,
                 ForwardedRequest::ExcludedAt(worker),
                 ForwardedRequest::Delivered(worker),
@@ -497,6 +527,7 @@ mod tests {
                 Ok(ForwardedResponse::Placement(Box::new(Placement { spread: true, ..Placement::default() }))),
                 Ok(ForwardedResponse::ExcludedAt(leader)),
                 Ok(ForwardedResponse::Delivered(upto)),
+                Ok(ForwardedResponse::VersionedCheckpoint(leader.map(|version| (version, Bytes::from("{}"))))),
                 Err(SubmitError::Closed),
                 Err(SubmitError::NotLeader { leader }),
                 Err(SubmitError::Unknown),

@@ -27,6 +27,8 @@ use crate::{
 
 /// The cluster version that introduced [`ForwardedRequest::Outlooks`].
 pub(super) const OUTLOOKS_SINCE: u32 = 4;
+/// The one that introduced [`ForwardedRequest::SubmitLater`].
+const SUBMIT_LATER_SINCE: u32 = 6;
 /// Timeout of a forwarded request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for leader hints, which a node outside the group depends on.
@@ -38,11 +40,26 @@ impl ClusterNode {
     /// # Errors
     /// See [`SubmitError`]. Only after [`SubmitError::Unknown`] may the command have been applied.
     pub async fn submit(&self, group: u32, command: Command) -> Result<Reply, SubmitError> {
+        self.submit_request(group, ForwardedRequest::Submit(Box::new(command.into()))).await
+    }
+
+    /// See [`Group::submit_later`](crate::group::Group::submit_later). Below cluster version 6, this is [`Self::submit`].
+    #[doc(hidden)]
+    pub async fn submit_later(&self, group: u32, command: Command) -> Result<Reply, SubmitError> {
+        let command = Box::new(command.into());
+        let request = match self.cluster_version() {
+            SUBMIT_LATER_SINCE.. => ForwardedRequest::SubmitLater(command),
+            _ => ForwardedRequest::Submit(command),
+        };
+        self.submit_request(group, request).await
+    }
+
+    async fn submit_request(&self, group: u32, request: ForwardedRequest) -> Result<Reply, SubmitError> {
         // A node with a stalled disk lets its leases expire, so that others take over.
         if *self.shared().disk_hangs.borrow() {
             return Err(SubmitError::NotLeader { leader: None });
         }
-        match self.shared().ask_leader(group, ForwardedRequest::Submit(Box::new(command.into()))).await? {
+        match self.shared().ask_leader(group, request).await? {
             ForwardedResponse::Reply(reply) => Ok(*reply),
             _ => Err(SubmitError::Unknown),
         }
@@ -130,6 +147,15 @@ impl ClusterNode {
         }
     }
 
+    /// The same with its version, for a compare-and-set. Call it only at cluster version 6 or later.
+    #[doc(hidden)]
+    pub async fn versioned_checkpoint(&self, name: &str) -> Result<Option<(u64, Bytes)>, SubmitError> {
+        match self.shared().ask_leader(META, ForwardedRequest::VersionedCheckpoint(name.to_owned())).await? {
+            ForwardedResponse::VersionedCheckpoint(found) => Ok(found),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
     /// The token with this hash, unless it has expired. The leader decides, because a node outside the group lacks its log time.
     pub async fn token(&self, hash: TokenHash) -> Result<Option<TokenInfo>, SubmitError> {
         match self.shared().ask_leader(META, ForwardedRequest::Token(hash)).await? {
@@ -178,6 +204,10 @@ impl crate::shards::Groups for ClusterNode {
 
     async fn apply(&self, group: u32, name: &str, head: QueueId, action: Action) -> Option<Reply> {
         self.submit(group, action.to_command(name, head)).boxed().await.ok()
+    }
+
+    async fn apply_later(&self, group: u32, name: &str, head: QueueId, action: Action) -> Option<Reply> {
+        self.submit_later(group, action.to_command(name, head)).boxed().await.ok()
     }
 
     async fn report(&self, group: u32, query: Query) -> Option<Report> {

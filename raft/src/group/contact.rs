@@ -3,6 +3,8 @@
 //! openraft wakes each group five times per heartbeat interval to check its timeouts. A group in contact wakes once per two
 //! intervals instead, together with the node's other groups, and its leader sends a heartbeat then. Ticks resume after one
 //! missed heartbeat, which is before the leader's lease ends, so elections start no later.
+//!
+//! Even an idle group sends heartbeats, because openraft takes an expired lease for a lost quorum.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},

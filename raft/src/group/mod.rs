@@ -330,12 +330,22 @@ impl Group {
     /// # Errors
     /// See [`SubmitError`]; after [`SubmitError::Unknown`] the command may be applied or not.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
-        self.submit_operation(command.into()).await
+        self.submit_operation(command.into(), false).await
     }
 
-    pub(crate) fn submit_operation(&self, command: Operation) -> BoxFuture<'_, Result<Reply, SubmitError>> {
+    /// As [`Self::submit`], but the command joins the group's next entry, and waits up to a quarter of a second for one.
+    #[doc(hidden)]
+    pub async fn submit_later(&self, command: Command) -> Result<Reply, SubmitError> {
+        self.submit_operation(command.into(), true).await
+    }
+
+    pub(crate) fn submit_operation(
+        &self,
+        command: Operation,
+        can_wait: bool,
+    ) -> BoxFuture<'_, Result<Reply, SubmitError>> {
         let candidates = self.duplicate_candidates(&command);
-        Box::pin(self.inner.queue.submit(command, move |command| self.prepare(command, candidates)))
+        Box::pin(self.inner.queue.submit(command, can_wait, move |command| self.prepare(command, candidates)))
     }
 
     /// Submits commands that are applied in order, and normally share a log entry. After a crash, a prefix of them is applied.

@@ -3,7 +3,8 @@
 //!
 //! An idle group proposes immediately. While entries are in flight, a batch grows until it is full, the pipeline is empty or
 //! its linger has passed, so load and slow disks make entries larger. A lock release never lingers, because it blocks all
-//! waiters. Links from other shards wait for the group's next entry, and get one of their own only once per tick.
+//! waiters. Commands that no request waits for, such as links from other shards, join the group's next entry, and get one of
+//! their own only once per tick. The groups of a node tick together, so that such entries share an fsync.
 
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
@@ -46,8 +47,8 @@ const WORTHWHILE_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_millis(1);
 /// The linger of a batch that holds only puts. An entry costs every replica far more than a small put does.
 const PUT_LINGER: Duration = Duration::from_millis(8);
-/// A batch of only deliveries from other shards starts no sooner than this after the last entry. No request waits for them.
-const DELIVERY_TICK: Duration = Duration::from_millis(250);
+/// A batch of only commands that can wait starts at the first tick after the last entry.
+const TICK: Duration = Duration::from_millis(250);
 /// How long entries in flight may still complete after leadership is lost.
 const STEP_DOWN_GRACE: Duration = Duration::from_millis(500);
 
@@ -93,6 +94,8 @@ struct Queued<C = Prepared> {
     _room: OwnedSemaphorePermit,
     /// The next command is being sent, and belongs in the same entry.
     is_followed: bool,
+    /// Whether it can wait for the next [`TICK`].
+    can_wait: bool,
 }
 
 /// The submitting side of the queue.
@@ -112,6 +115,7 @@ impl Queue {
     pub(super) async fn submit(
         &self,
         command: Operation,
+        can_wait: bool,
         prepare: impl FnOnce(Operation) -> Prepared,
     ) -> Answer {
         let bytes = checked_weight(&command)?;
@@ -121,7 +125,8 @@ impl Queue {
             let room = self.room.clone().acquire_many_owned(bytes as u32).await;
             let _room = room.map_err(|_| SubmitError::Closed)?;
             let (reply, receiver) = oneshot::channel();
-            let queued = Queued { command: prepare(command), bytes, reply, _room, is_followed: false };
+            let command = prepare(command);
+            let queued = Queued { command, bytes, reply, _room, is_followed: false, can_wait };
             self.sender.send(queued).await.map_err(|_| SubmitError::Closed)?;
             receiver
         };
@@ -155,7 +160,14 @@ impl Queue {
                 let (reply, receiver) = oneshot::channel();
                 receivers.push(receiver);
                 let is_followed = receivers.len() < count;
-                slot.send(Queued { command: prepare(command), bytes, reply, _room, is_followed });
+                slot.send(Queued {
+                    command: prepare(command),
+                    bytes,
+                    reply,
+                    _room,
+                    is_followed,
+                    can_wait: false,
+                });
             }
         }
         self.wake.notify_one();
@@ -178,8 +190,14 @@ impl Queue {
             let room = self.room.clone().try_acquire_many_owned(bytes as u32);
             let _room = room.map_err(|_| SubmitError::Overloaded)?;
             let (reply, receiver) = oneshot::channel();
-            let queued =
-                Queued { command: Prepared::Ready(command), bytes, reply, _room, is_followed: false };
+            let queued = Queued {
+                command: Prepared::Ready(command),
+                bytes,
+                reply,
+                _room,
+                is_followed: false,
+                can_wait: false,
+            };
             self.sender.try_send(queued).map_err(|error| match error {
                 mpsc::error::TrySendError::Full(_) => SubmitError::Overloaded,
                 mpsc::error::TrySendError::Closed(_) => SubmitError::Closed,
@@ -239,7 +257,7 @@ struct EntryBatch {
     since: Instant,
     /// How long after `since` the batch is proposed even though other entries are in flight.
     linger: Duration,
-    /// Whether every command can wait for [`DELIVERY_TICK`].
+    /// Whether every command can wait for the next [`TICK`].
     can_wait: bool,
     /// That of the last command.
     is_followed: bool,
@@ -259,13 +277,15 @@ impl EntryBatch {
     }
 
     /// Adds a command, or returns it if it is not ready.
-    fn offer(
-        &mut self,
-        Queued { command, bytes, reply, _room, is_followed }: Queued,
-    ) -> Option<Queued<JoinHandle<Operation>>> {
+    fn offer(&mut self, queued: Queued) -> Option<Queued<JoinHandle<Operation>>> {
+        let Queued { command, bytes, reply, _room, is_followed, can_wait } = queued;
         match command {
-            Prepared::Ready(command) => self.push(Queued { command, bytes, reply, _room, is_followed }),
-            Prepared::Running(command) => return Some(Queued { command, bytes, reply, _room, is_followed }),
+            Prepared::Ready(command) => {
+                self.push(Queued { command, bytes, reply, _room, is_followed, can_wait })
+            }
+            Prepared::Running(command) => {
+                return Some(Queued { command, bytes, reply, _room, is_followed, can_wait });
+            }
         }
         None
     }
@@ -280,7 +300,7 @@ impl EntryBatch {
             Operation::Plain(Command::Put { .. }) => PUT_LINGER,
             _ => LINGER,
         });
-        self.can_wait &= is_small_delivery(&queued.command);
+        self.can_wait &= queued.can_wait || is_small_delivery(&queued.command);
         self.is_followed = queued.is_followed;
         self.commands.push(queued.command);
         self.replies.push((queued.reply, queued._room));
@@ -318,7 +338,7 @@ impl Proposer {
             if waiting && worthwhile && flights.len() < self.in_flight {
                 if let Ok(passing) = self.barrier.clone().try_read_owned() {
                     let batched = std::mem::replace(&mut batch, EntryBatch::new());
-                    next_tick = Instant::now() + DELIVERY_TICK;
+                    next_tick = crate::timer::next_deadline(TICK);
                     let flight = self.propose(batched).await;
                     flights.push_back(async move {
                         flight.await;
@@ -404,9 +424,9 @@ impl Proposer {
 /// Takes the command out of `next` once it is ready. If its task has failed, refuses it and returns its `is_followed`. Safe to cancel.
 async fn prepared(next: &mut Option<Queued<JoinHandle<Operation>>>) -> Result<Queued<Operation>, bool> {
     let ended = (&mut next.as_mut().ok_or(false)?.command).await;
-    let Queued { reply, _room, is_followed, .. } = next.take().ok_or(false)?;
+    let Queued { reply, _room, is_followed, can_wait, .. } = next.take().ok_or(false)?;
     match ended {
-        Ok(command) => Ok(Queued { bytes: weight(&command), command, reply, _room, is_followed }),
+        Ok(command) => Ok(Queued { bytes: weight(&command), command, reply, _room, is_followed, can_wait }),
         Err(_) => {
             let _ = reply.send(Err(SubmitError::Closed));
             Err(is_followed)

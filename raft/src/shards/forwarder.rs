@@ -59,7 +59,12 @@ pub async fn forward(groups: &impl Groups, group: u32, head: &str, on_new: fn(u6
         }
         if !acknowledged.upto.is_empty() {
             // If this fails, the batches are delivered again and skipped.
-            groups.apply(group, &name, head_id, Action::Acknowledge(acknowledged)).await;
+            let action = Action::Acknowledge(acknowledged);
+            if has_more {
+                groups.apply(group, &name, head_id, action).await;
+            } else {
+                groups.apply_later(group, &name, head_id, action).await;
+            }
         }
         if !has_more {
             tokio::time::sleep_until(until).await;

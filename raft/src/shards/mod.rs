@@ -1,6 +1,9 @@
 //! What makes [shards](crate::command::shards) act as one queue. The *coordinator* copies the head's settings to them, divides
 //! its budgets and detects the end. The *forwarder* empties an outbox. Neither has state that matters, so any number of them
 //! may run at once, and may stop at any point.
+//!
+//! Only the head starts rounds, and a shard refuses a round's batches until it has entered that round. Deleting a job drops
+//! only the head; each shard's leader drops its shard when it finds the head gone.
 
 mod budget;
 mod coordinator;
@@ -35,6 +38,17 @@ pub trait Groups: Sync {
         head: QueueId,
         action: Action,
     ) -> impl Future<Output = Option<Reply>> + Send;
+
+    /// The same for an action that can wait for the group's next entry.
+    fn apply_later(
+        &self,
+        group: u32,
+        name: &str,
+        head: QueueId,
+        action: Action,
+    ) -> impl Future<Output = Option<Reply>> + Send {
+        self.apply(group, name, head, action)
+    }
 
     /// A linearizable read.
     fn report(&self, group: u32, query: Query) -> impl Future<Output = Option<Report>> + Send;

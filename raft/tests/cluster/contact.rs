@@ -118,3 +118,20 @@ async fn deliveries_share_the_next_entry_or_get_one_per_tick() {
     assert_eq!(entries() - before, 6);
     assert!(started.elapsed() < Duration::from_millis(50), "the other command waited for the tick");
 }
+
+#[tokio::test(start_paused = true)]
+async fn any_command_that_can_wait_shares_the_tick() {
+    let cluster = Cluster::new(3, GroupOptions::default()).await;
+    let group = cluster.group(1);
+    let before = idle_for(&cluster, GroupTimeouts::default().election_max).await;
+    let submit = async |number: u64| {
+        sleep(Duration::from_millis(9 * number)).await;
+        let started = Instant::now();
+        group.submit_later(count("n", 10)).await.unwrap();
+        started.elapsed()
+    };
+    let waits = futures_util::future::join_all((0..100).map(submit)).await;
+    assert_eq!(group.metrics().last.unwrap() - before, 5);
+    assert!(waits[0] < Duration::from_millis(50), "an idle group waited for its tick");
+    assert!(waits.iter().all(|wait| *wait < Duration::from_millis(300)), "{waits:?}");
+}

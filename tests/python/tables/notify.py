@@ -92,6 +92,29 @@ def test_a_job_reports_each_round_although_a_node_is_lost():
     assert [[change["fields"]["price"]["new"] for change in it["changes"]] for it in messages.values()] == [[], [4], [3]]
 
 
+def test_a_job_gets_rounds_and_messages_whichever_node_leads_its_group():
+    site, chat, spider = setting()
+    cluster = Cluster(3)
+
+    def leaders():
+        return {group["group"]: group["leader"] for group in cluster.json("cluster", "status")["groups"]}
+
+    wait_for("every node to lead a group", lambda: len(set(leaders().values()) - {None}) == 3)
+    for name in "abcdefgh":
+        cluster("job", "submit", "--name", name, "--rules", spider.file, *LOCAL, *QUICK, "--copies", "1", "--wait")
+        if leaders()[cluster.json("job", "show", name)["group"]] != leaders()[0]:
+            break
+    else:
+        pytest.fail("the leader of group 0 leads the groups of all jobs")
+
+    cluster("job", "update", name, "--notify", chat.url(SECRET))
+    for price in 4, 3:
+        site.routes["/"] = stock(price, 6)
+        cluster("job", "refresh", name, "--wait")
+    messages = wait_for("three messages", lambda: len(found := {it["id"]: it for it in chat.messages()}) == 3 and found)
+    assert [[change["fields"]["price"]["new"] for change in it["changes"]] for it in messages.values()] == [[], [4], [3]]
+
+
 @pytest.mark.parametrize(
     ("options", "cause"),
     [(["--notify", "s3cr3t"], "https://"), (["--notify-on", "both"], "add --notify"), (["--notify", "http://a.test/", "--every", "1h"], "--refresh")],

@@ -1,4 +1,6 @@
 //! The hosts that have work and a free slot of their own, and which of them goes next. A pure core.
+//!
+//! A host that has just responded goes first, so that it needs only one lookup and one handshake.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! Encoding of the host state, which the frontier stores with the host's key for its next owner: robots rules,
 //! throttle, cookies and rejections. Unreadable state counts as empty, since the crawl can rebuild it.
+//!
+//! The crawl loop has its own monotonic clock. Its timestamps survive a restart only in the host state, and are clamped on
+//! load. A lease lost in a crash holds its host for one delay.
 
 use bytes::Bytes;
 use dolomedes_netproto::fetch::cookies::CookieJar;

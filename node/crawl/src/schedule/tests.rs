@@ -428,3 +428,29 @@ fn slow_group_lookups_stop_further_leases() {
     }
     assert_eq!(scheduler.hosts(), 16 * limits().concurrency);
 }
+
+#[test]
+fn commands_can_wait_only_while_every_host_has_a_url_for_after_its_delay() {
+    for (delay_ms, urls, ready_left, is_shared, expected) in [
+        (1_000, 2, 5, true, true),
+        (1_000, 1, 0, true, true),
+        (1_000, 1, 5, true, false),
+        (500, 2, 5, true, false),
+        (1_000, 2, 5, false, false),
+    ] {
+        let pace = PolitenessRules { delay_ms, ..PolitenessRules::default() };
+        let poll_ms = is_shared.then_some(500);
+        let mut scheduler = HostScheduler::new(SchedulerLimits { pace, poll_ms, ..limits() });
+        assert!(!scheduler.can_wait());
+
+        let urls = &[("http://a.test/1", 0), ("http://a.test/2", 0)][..urls];
+        scheduler.handle_grant(Grant { ready_left, ..grant(urls) }, 0, 0);
+        assert!(!scheduler.can_wait(), "further hosts may be waiting");
+
+        scheduler.claim_plan(0);
+        assert!(scheduler.poll_start(0).is_some());
+        assert_eq!(scheduler.can_wait(), expected, "{delay_ms} ms, {urls:?}, {ready_left} more");
+        scheduler.stop();
+        assert!(!scheduler.can_wait());
+    }
+}

@@ -34,9 +34,13 @@ impl Run {
         let is_poll = !std::mem::take(&mut self.has_changed_queue);
         let Some(claim) = self.driver.finisher.send_completion(Some(claim)) else { return };
         let frontier = self.driver.frontier.clone();
+        let urgency = self.driver.finisher.urgency();
         self.ask(async move {
-            let answer =
-                if is_poll { frontier.poll_claim(claim).await } else { frontier.submit(claim).await };
+            let answer = if is_poll {
+                frontier.poll_claim(urgency, claim).await
+            } else {
+                frontier.submit_with(urgency, claim).await
+            };
             Event::Claimed(answer)
         });
     }

@@ -3,7 +3,10 @@
 use dolomedes_raft::command::LeaseRefill;
 
 use super::{ClaimPlan, HostId, HostScheduler};
-use crate::schedule::{claim_size, host::target_queue};
+use crate::schedule::{
+    claim_size,
+    host::{Host, target_queue},
+};
 
 /// Maximum refills in one claim.
 const MAX_REFILLS: usize = 4_096;
@@ -19,8 +22,23 @@ const MIN_BATCHING_HOSTS: usize = 128;
 /// Minimum interval between batched claims, and how many new hosts each asks for per idle slot.
 const CLAIM_INTERVAL_MS: u64 = 25;
 const HOSTS_PER_IDLE_SLOT: usize = 4;
+/// From this politeness delay on, one local URL outlasts a commit and a refill that each wait for their group's tick.
+const MIN_WAITING_DELAY_MS: u64 = 1_000;
 
 impl HostScheduler {
+    /// Whether no request would be late if the frontier took a quarter of a second for each command.
+    pub(crate) fn can_wait(&self) -> bool {
+        if self.share.is_none() || self.stopping || self.limits.pace.delay_ms < MIN_WAITING_DELAY_MS {
+            return false;
+        }
+        // After a claim that has brought hosts, more may be waiting.
+        if self.hosts.is_empty() || self.brought > 0 {
+            return false;
+        }
+        let is_dry = |host: &Host| host.queue.is_empty() && (host.available() > 0 || host.unsent_links > 0);
+        !self.hosts.values().any(is_dry)
+    }
+
     /// The claim to send now, if any. One claim runs at a time; end it with [`HostScheduler::handle_claimed`].
     pub fn claim_plan(&mut self, now: u64) -> Option<ClaimPlan> {
         if self.stopping || self.next_claim_at().is_none_or(|at| at > now) {

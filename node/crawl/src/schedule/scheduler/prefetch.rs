@@ -1,6 +1,8 @@
 //! Keeps fast hosts supplied with URLs, and tells the commit pipeline what they are waiting for.
 //!
 //! A host keeps its lease while its own links are on their way to the frontier, and its refill follows their page's completion at once.
+//!
+//! Under a page or byte budget, most prefetching is off.
 
 use dolomedes_raft::command::{LeaseRef, NewMessage};
 

@@ -24,7 +24,7 @@ use super::{
     outbox::{FULL_RETRY_MS, Outbox},
 };
 use crate::{
-    frontier::{Answer, Frontier},
+    frontier::{Answer, Frontier, Urgency},
     links::rules::LinkRules,
     observe,
     schedule::scheduler::HostScheduler,
@@ -62,6 +62,8 @@ pub(crate) struct Finisher {
     max_backlog: usize,
     /// The command that waits for [`Self::send_completion`].
     completion: Option<Command>,
+    /// That of the commands that are sent next.
+    urgency: Urgency,
     /// `None` during a write.
     spool: Option<Box<Spool>>,
     is_spool_full: Arc<AtomicBool>,
@@ -82,6 +84,7 @@ impl Finisher {
             backlog: VecDeque::new(),
             max_backlog,
             completion: None,
+            urgency: Urgency::Now,
             spool: Some(Box::new(spool)),
             is_spool_full: Arc::default(),
             tasks: JoinSet::new(),
@@ -95,6 +98,11 @@ impl Finisher {
     /// Whether commits wait until a sink has made room in the spool.
     pub(crate) fn awaits_sink(&self) -> bool {
         self.is_spool_full.load(Relaxed)
+    }
+
+    /// Whether the frontier's answers can be late, as of the last [`Self::poll`].
+    pub(crate) fn urgency(&self) -> Urgency {
+        self.urgency
     }
 
     pub(crate) fn push(&mut self, result: Finished) {
@@ -111,6 +119,8 @@ impl Finisher {
         scheduler: &mut HostScheduler,
         now: u64,
     ) -> anyhow::Result<Option<CommittedBatch>> {
+        let has_spare_room = scheduler.hosts().max(self.backlog.len() * 2) <= self.max_backlog;
+        self.urgency = if has_spare_room && scheduler.can_wait() { Urgency::Later } else { Urgency::Now };
         let batch = self.run_effects(now, |pipeline| pipeline.hurry(scheduler, now))?;
         self.pipeline.announce_links(scheduler, now);
         Ok(batch)
@@ -128,9 +138,9 @@ impl Finisher {
             hurry(&mut self.pipeline);
             match self.pipeline.poll(now, self.targets.delivery.progress.released()) {
                 Some(Effect::Put(links)) => {
-                    let targets = self.targets.clone();
+                    let (targets, urgency) = (self.targets.clone(), self.urgency);
                     self.tasks.spawn(async move {
-                        put(&targets.frontier, targets.queue, links).await.map(Event::Put)
+                        put(&targets.frontier, urgency, targets.queue, links).await.map(Event::Put)
                     });
                 }
                 Some(Effect::Spool(records)) => {
@@ -151,7 +161,8 @@ impl Finisher {
     /// Sends the completion that is due, with `claim` behind it. If there is none, returns `claim`.
     pub(crate) fn send_completion(&mut self, claim: Option<Command>) -> Option<Command> {
         let Some(completion) = self.completion.take() else { return claim };
-        self.tasks.spawn(complete(self.targets.clone(), self.pipeline.take_carried(), completion, claim));
+        let links = self.pipeline.take_carried();
+        self.tasks.spawn(complete(self.targets.clone(), self.urgency, links, completion, claim));
         None
     }
 
@@ -183,6 +194,7 @@ impl Finisher {
     /// Commits what a failure has left, as far as that is possible, and closes the spool. Further errors follow from the first.
     pub(crate) async fn close(mut self, now: u64) {
         self.targets.stop.cancel();
+        self.urgency = Urgency::Now;
         loop {
             while let Ok(Some(_)) = self.run_effects(now, Pipeline::flush) {}
             self.send_completion(None);
@@ -195,6 +207,7 @@ impl Finisher {
 /// Submits the carried `links`, a completion and a claim, in this order and in as few entries as possible.
 async fn complete(
     targets: Arc<Targets>,
+    urgency: Urgency,
     links: Vec<NewMessage>,
     completion: Command,
     claim: Option<Command>,
@@ -212,7 +225,7 @@ async fn complete(
     let mut spans = None;
     while let Some(messages) = outbox.poll() {
         if outbox.has_unsent() {
-            handle_put(&mut outbox, put(frontier, *queue, messages).await?)?;
+            handle_put(&mut outbox, put(frontier, urgency, *queue, messages).await?)?;
         } else {
             spans = Some(observe::Enqueue::begin(&messages));
             commands.push(Command::Put { queue: *queue, messages });
@@ -220,7 +233,7 @@ async fn complete(
     }
     commands.push(completion);
     commands.extend(claim);
-    let mut answers = frontier.submit_in_order(commands).await.into_iter();
+    let mut answers = frontier.submit_in_order(urgency, commands).await.into_iter();
     if let Some(spans) = spans {
         let reply = answers.next().context(PUT_FAILED)?.context(PUT_FAILED)?;
         if let Reply::Put(statuses) = &reply {
@@ -271,7 +284,7 @@ pub(crate) async fn enqueue(
     messages.retain(|message| frontier.has_host(&message.key));
     let (mut outbox, mut accepted) = (Outbox::new(messages), 0);
     while let Some(messages) = outbox.poll() {
-        let reply = put(frontier, queue, messages).await?;
+        let reply = put(frontier, Urgency::Now, queue, messages).await?;
         let outcome = outbox.handle(reply, &on_known).context(PUT_FAILED)?;
         accepted += outcome.accepted;
         if outcome.is_full {
@@ -281,9 +294,14 @@ pub(crate) async fn enqueue(
     Ok(accepted)
 }
 
-async fn put(frontier: &Frontier, queue: QueueId, messages: Vec<NewMessage>) -> anyhow::Result<Reply> {
+async fn put(
+    frontier: &Frontier,
+    urgency: Urgency,
+    queue: QueueId,
+    messages: Vec<NewMessage>,
+) -> anyhow::Result<Reply> {
     let spans = observe::Enqueue::begin(&messages);
-    let reply = frontier.submit(Command::Put { queue, messages }).await.context(PUT_FAILED)?;
+    let reply = frontier.submit_with(urgency, Command::Put { queue, messages }).await.context(PUT_FAILED)?;
     if let Reply::Put(statuses) = &reply {
         spans.end(statuses);
     }

@@ -11,6 +11,7 @@
 //!
 //! In an embedded crawl, a record *carries* its links through the spool instead, and they are put in the log entry of its completion.
 //! That saves an entry. Nor can a crash repeat a page whose links are queued, which would fork a listing whose cursors change.
+//! A cluster cannot do this, because a shard's outbox may be full, and a resubmitted completion may be rejected.
 
 use std::collections::{HashSet, VecDeque};
 

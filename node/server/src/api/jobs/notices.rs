@@ -22,14 +22,13 @@ use crate::{
     api::{Api, results::ResultService},
     jobs::{PREFIX, Spec},
     results::shortfalls,
-    rpc::read,
 };
 
 /// How long the records of a round may take to become readable.
 const SETTLING_POLLS: u32 = 100;
 const POLL: Duration = Duration::from_millis(200);
 /// After this time, a message goes out without the changes that cannot be read.
-const PATIENCE: Duration = Duration::from_secs(300);
+const CHANGES_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// An outbox with the version of its checkpoint.
 pub(super) struct Stored {
@@ -41,15 +40,9 @@ pub(super) struct Stored {
 impl Api {
     pub(super) async fn outbox(&self, job: &str) -> anyhow::Result<Stored> {
         let key = format!("{PREFIX}{job}/notices");
-        let name = key.clone();
-        let meta = self.node.group(META).context("this node does not have group 0")?;
-        let stored = read(&meta, move |state| state.checkpoint(&name)).await?;
-        let outbox = stored.as_ref().and_then(|stored| serde_json::from_slice(&stored.value).ok());
-        Ok(Stored {
-            key,
-            version: stored.map_or(0, |stored| stored.version),
-            outbox: outbox.unwrap_or_default(),
-        })
+        // `job refresh` asks on the leader of the job's group, which need not lead group 0.
+        let (version, value) = self.node.versioned_checkpoint(&key).await?.unwrap_or_default();
+        Ok(Stored { key, version, outbox: serde_json::from_slice(&value).unwrap_or_default() })
     }
 
     async fn store_outbox(&self, stored: &mut Stored) -> anyhow::Result<()> {
@@ -104,10 +97,10 @@ impl Api {
         let outlook = self.node.outlook(&queue).await?.context("the job no longer exists")?;
         let verdict = shortfalls::of_job(&self.store, &outlook.info).await?;
         let lines = self.all_lines(job, spec.options.rules_text.is_some()).await;
-        failing_since.retain(|_, since| since.elapsed() < 2 * PATIENCE);
+        failing_since.retain(|_, since| since.elapsed() < 2 * CHANGES_TIMEOUT);
         if let Err(error) = &lines {
             ensure!(
-                failing_since.entry(job.to_owned()).or_insert_with(Instant::now).elapsed() > PATIENCE,
+                failing_since.entry(job.to_owned()).or_insert_with(Instant::now).elapsed() > CHANGES_TIMEOUT,
                 "{error:#}"
             );
         }
