@@ -1,4 +1,4 @@
-//! Runs the loads on three Dolomedes nodes, using `dolomedes bench`.
+//! Runs the loads on a Dolomedes cluster, using `dolomedes bench`.
 
 use std::time::Duration;
 
@@ -12,20 +12,21 @@ use crate::{
     },
 };
 
-/// Three nodes.
 pub(crate) struct Dolomedes {
     cluster: Cluster,
+    nodes: usize,
 }
 
 impl Dolomedes {
-    pub(crate) fn start() -> anyhow::Result<Self> {
-        Ok(Self { cluster: Cluster::insecure(3) })
+    pub(crate) fn start(nodes: usize) -> Self {
+        Self { cluster: Cluster::insecure(nodes), nodes }
     }
 }
 
 impl System for Dolomedes {
     fn name(&self) -> String {
-        format!("Dolomedes {}, 3 nodes", env!("CARGO_PKG_VERSION"))
+        let plural = if self.nodes == 1 { "" } else { "s" };
+        format!("Dolomedes {}, {} node{plural}", env!("CARGO_PKG_VERSION"), self.nodes)
     }
 
     fn measure(&mut self, load: Load, during: Duration) -> anyhow::Result<Option<Measured>> {
@@ -43,6 +44,7 @@ impl System for Dolomedes {
             Load::Locks => vec!["lock", &lockers],
             Load::Contention => vec!["lock", &lockers, "--locks=1"],
             Load::Watches => vec!["watch", &watchers, &changers, &size],
+            Load::Failover if self.nodes < 3 => return Ok(None),
             Load::Failover => {
                 let mut seen = Samples::new()?;
                 failover::measure(&mut self.cluster, KILLS, failover::End::Killed)?

@@ -31,6 +31,9 @@ struct Options {
     /// Only these systems
     #[arg(long, value_name = "SYSTEM", value_delimiter = ',')]
     systems: Vec<Kind>,
+    /// The number of Dolomedes nodes
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
+    nodes: u8,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -67,7 +70,7 @@ fn main() -> anyhow::Result<()> {
             continue;
         }
         let mut system: Box<dyn System> = match kind {
-            Kind::Dolomedes => Box::new(dolomedes::Dolomedes::start()?),
+            Kind::Dolomedes => Box::new(dolomedes::Dolomedes::start(options.nodes.into())),
             Kind::Etcd => Box::new(etcd::Etcd::start()?),
             Kind::Redis => Box::new(redis::Redis::start()?),
         };

@@ -4,14 +4,18 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     Client, ClientError,
     v1::{NewMessage, PutStatus},
 };
 
-/// How much longer than its linger a small batch waits for the answer to an earlier one.
-const LINGERS_PER_FLIGHT: u32 = 8;
+/// How many lingers a batch may wait in all. Without this, a steady producer would send many small requests, each of which
+/// costs the cluster a log entry.
+const MAX_LINGERS: u32 = 16;
+/// A batch of this size is worth a log entry, and does not linger.
+const WORTHWHILE_MESSAGES: usize = 384;
 
 /// Batching limits of a producer.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +24,8 @@ pub struct ProducerOptions {
     pub messages: usize,
     /// Maximum bytes per request.
     pub bytes: usize,
-    /// How long a batch waits for more messages. While a request is in flight, a small one waits up to eight times as long.
+    /// How long a batch waits for more messages. One that begins while a request is in flight waits again as long as
+    /// more arrive, up to 16 times.
     pub linger: Duration,
     /// Maximum requests in flight.
     pub in_flight: usize,
@@ -41,12 +46,13 @@ impl Default for ProducerOptions {
 }
 
 type Answer = Result<PutStatus, String>;
+type Waiting = (NewMessage, oneshot::Sender<Answer>);
 
 /// A batching producer for one queue. Cheap to clone. After the last clone is dropped, it sends its remaining messages and
 /// stops.
 #[derive(Clone, Debug)]
 pub struct Producer {
-    sender: mpsc::Sender<(NewMessage, oneshot::Sender<Answer>)>,
+    sender: mpsc::Sender<Waiting>,
 }
 
 impl Producer {
@@ -69,52 +75,20 @@ impl Producer {
     }
 }
 
-async fn pack(
-    client: Client,
-    queue: String,
-    options: ProducerOptions,
-    mut receiver: mpsc::Receiver<(NewMessage, oneshot::Sender<Answer>)>,
-) {
+async fn pack(client: Client, queue: String, options: ProducerOptions, receiver: mpsc::Receiver<Waiting>) {
     let mut flights = JoinSet::new();
-    // The first of the next request, if the last was full.
-    let mut first = None;
-    loop {
-        let Some(taken) = (match first.take() {
-            Some(taken) => Some(taken),
-            None => receiver.recv().await,
-        }) else {
-            break;
-        };
-        let mut bytes = size(&taken.0);
-        let (mut messages, mut answers) = (vec![taken.0], vec![taken.1]);
-        let end = tokio::time::Instant::now() + options.linger;
+    let mut inbox = Inbox { receiver, options, held: None };
+    while let Some(first) = inbox.next().await {
+        let since = Instant::now();
+        while flights.try_join_next().is_some() {}
+        let lingers = if flights.is_empty() { 1 } else { MAX_LINGERS };
+
         // Wait for a free slot first, so that messages that arrive meanwhile join this request.
         if flights.len() >= options.in_flight.max(1) {
             let _ = flights.join_next().await;
         }
-        // Without this, a steady producer sends many small requests, each of which costs the cluster a log entry.
-        while flights.try_join_next().is_some() {}
-        if !flights.is_empty() && receiver.len() < options.messages / 4 {
-            let _ =
-                tokio::time::timeout(options.linger.saturating_mul(LINGERS_PER_FLIGHT), flights.join_next())
-                    .await;
-        }
-        while messages.len() < options.messages {
-            let next = match receiver.try_recv() {
-                Ok(next) => next,
-                Err(_) => match tokio::time::timeout_at(end, receiver.recv()).await {
-                    Ok(Some(next)) => next,
-                    Ok(None) | Err(_) => break,
-                },
-            };
-            if bytes + size(&next.0) > options.bytes {
-                first = Some(next);
-                break;
-            }
-            bytes += size(&next.0);
-            messages.push(next.0);
-            answers.push(next.1);
-        }
+
+        let (messages, answers) = inbox.batch(first, since, lingers).await.into_iter().unzip();
         let (client, queue) = (client.clone(), queue.clone());
         flights.spawn(async move {
             let statuses = client.put(&queue, messages).await;
@@ -122,6 +96,54 @@ async fn pack(
         });
     }
     while flights.join_next().await.is_some() {}
+}
+
+/// The messages that are in no request yet.
+struct Inbox {
+    receiver: mpsc::Receiver<Waiting>,
+    options: ProducerOptions,
+    /// One that did not fit into the last batch.
+    held: Option<Waiting>,
+}
+
+impl Inbox {
+    async fn next(&mut self) -> Option<Waiting> {
+        match self.held.take() {
+            Some(held) => Some(held),
+            None => self.receiver.recv().await,
+        }
+    }
+
+    /// Adds to `first` until the batch is large, a linger has brought nothing, or all `lingers` have passed.
+    async fn batch(&mut self, first: Waiting, since: Instant, lingers: u32) -> Vec<Waiting> {
+        let mut bytes = size(&first.0);
+        let mut batch = vec![first];
+        let last_end = since + self.options.linger.saturating_mul(lingers);
+        let (mut end, mut len_before) = (since + self.options.linger, 1);
+        while batch.len() < self.options.messages {
+            let next = match self.receiver.try_recv() {
+                Ok(next) => next,
+                Err(_) if batch.len() >= WORTHWHILE_MESSAGES => break,
+                Err(_) => match timeout_at(end, self.receiver.recv()).await {
+                    Ok(Some(next)) => next,
+                    Err(_) if end < last_end && batch.len() > len_before => {
+                        end = last_end.min(Instant::now() + self.options.linger);
+                        len_before = batch.len();
+                        continue;
+                    }
+                    Ok(None) | Err(_) => break,
+                },
+            };
+
+            bytes += size(&next.0);
+            if bytes > self.options.bytes {
+                self.held = Some(next);
+                break;
+            }
+            batch.push(next);
+        }
+        batch
+    }
 }
 
 fn distribute(statuses: Result<Vec<PutStatus>, ClientError>, answers: Vec<oneshot::Sender<Answer>>) {
@@ -145,4 +167,39 @@ fn distribute(statuses: Result<Vec<PutStatus>, ClientError>, answers: Vec<onesho
 
 fn size(message: &NewMessage) -> usize {
     32 + message.key.len() + message.payload.len() + message.dedup_id.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_waits_only_while_messages_keep_arriving() {
+        // Bursts of so many messages, at an interval in ms. Then the lingers allowed, the batch's size and its wait in ms.
+        for (bursts, burst, interval, lingers, expected) in [
+            (100, 2, 7, 1, (4, 10)),
+            (100, 2, 7, MAX_LINGERS, (46, 160)),
+            (3, 2, 7, MAX_LINGERS, (6, 30)),
+            (100, 1, 25, MAX_LINGERS, (1, 10)),
+            (100, 200, 7, MAX_LINGERS, (400, 7)),
+        ] {
+            let (sender, receiver) = mpsc::channel(20_000);
+            let _open = sender.clone();
+            tokio::spawn(async move {
+                for _ in 0..bursts {
+                    for _ in 0..burst {
+                        let _ = sender.try_send((NewMessage::default(), oneshot::channel().0));
+                    }
+                    tokio::time::sleep(Duration::from_millis(interval)).await;
+                }
+            });
+
+            let options = ProducerOptions { linger: Duration::from_millis(10), ..ProducerOptions::default() };
+            let mut inbox = Inbox { receiver, options, held: None };
+            let first = inbox.next().await.unwrap();
+            let since = Instant::now();
+            let batch = inbox.batch(first, since, lingers).await;
+            assert_eq!((batch.len(), since.elapsed().as_millis()), expected, "{bursts} of {burst}");
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! Marks in the write-ahead log, which number its records and say how many were synced. They let [`super::recovery`] tell
 //! damage from an interrupted write. A mark is *log data* at the start of a batch, which RocksDB stores but never applies.
+//!
+//! Older releases skip a mark, so it needs no cluster version.
 
 use std::{
     hash::{BuildHasher, Hasher, RandomState},

@@ -114,6 +114,8 @@ impl RocksEngine {
         synced.set_sync(true);
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
+        // The state machine sorts its rows, so each is inserted near the previous one.
+        unlogged.set_memtable_insert_hint_per_batch(true);
         Ok(Self {
             db,
             dir,

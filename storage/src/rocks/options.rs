@@ -127,8 +127,8 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
     options.set_level_compaction_dynamic_level_bytes(true);
     match family {
         Family::Log => {
-            // Each entry is read once or twice and purged by range; the entries are compressed by their maker or small.
-            options.set_compression_type(DBCompressionType::None);
+            // A flush competes for the disk with the fsyncs of the write-ahead log, so smaller files shorten the slowest commits.
+            options.set_compression_type(DBCompressionType::Lz4);
             options.set_target_file_size_base(32 << 20);
             // Most flushed entries are purged soon, so compacting them would be wasted.
             options.set_level_zero_file_num_compaction_trigger(24);
@@ -141,8 +141,7 @@ pub(super) fn family(family: Family, bounds: &RocksOptions, cache: Option<&Cache
             options.set_write_buffer_size(memtable.min(2 << 20));
         }
         Family::State => {
-            // Files of level 0 are merged soon.
-            options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
+            options.set_compression_type(DBCompressionType::Lz4);
             options.set_target_file_size_base(32 << 20);
             options.set_max_bytes_for_level_base(128 << 20);
             // Every flush spans all hosts, so each compaction of level 0 rewrites the whole next level.

@@ -82,7 +82,7 @@ impl Shared {
         let _deleting = self.deleting.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(path) = self.take_released(upto) {
             tracing::debug!(file = %path.display(), "released from the spool");
-            fs::remove_file(&path).map_err(|source| Error::io("remove", &path, source))?;
+            remove(&path).map_err(|source| Error::io("remove", &path, source))?;
             // One by one and in order, so that a crash leaves no gap between the segments that remain.
             sync_dir(&self.dir)?;
         }
@@ -107,6 +107,19 @@ impl Shared {
         state.total_bytes = state.total_bytes.saturating_sub(bytes);
         Some(path)
     }
+}
+
+/// The kernel frees a file when its last handle closes, which takes tens of milliseconds for a segment. Another thread
+/// waits for that.
+fn remove(path: &Path) -> io::Result<()> {
+    const LARGE_BYTES: u64 = 16 << 20;
+    let large = File::open(path).ok().filter(|file| file.metadata().is_ok_and(|it| it.len() >= LARGE_BYTES));
+    fs::remove_file(path)?;
+    if let Some(file) = large {
+        // If no thread can start, the file is closed here.
+        let _ = std::thread::Builder::new().name("spool-close".into()).spawn(move || drop(file));
+    }
+    Ok(())
 }
 
 /// Keeps the records above a position from being deleted, for a consumer with its own offset. It lasts as long as the

@@ -24,6 +24,8 @@ use crate::cli::{Exit, to::To};
 /// Messages that one consumer claims at once.
 const CLAIM_KEYS: u32 = 64;
 const CLAIM_PER_KEY: u32 = 64;
+/// A random payload is a slice of one buffer, at one of this many offsets.
+const PAYLOAD_OFFSETS: usize = 64 << 10;
 
 #[derive(Args)]
 pub(super) struct QueueBench {
@@ -38,6 +40,9 @@ pub(super) struct QueueBench {
     /// Message size
     #[arg(long, value_name = "SIZE", default_value_t = 200, value_parser = |text: &str| units::bytes_in(text, 0..=65_536))]
     size: u32,
+    /// Fill messages with random bytes, which cannot be compressed
+    #[arg(long)]
+    random: bool,
     /// Number of distinct message keys
     #[arg(long, value_name = "N", default_value_t = 64)]
     keys: u64,
@@ -154,7 +159,12 @@ async fn produce(
     let mut samples = Samples::new()?;
     // Polled by this task: a task for each message would cost more than sending it.
     let mut flights = FuturesUnordered::new();
-    let payload = Bytes::from(vec![b'x'; bench.size as usize]);
+    let size = bench.size as usize;
+    let mut payloads = vec![b'x'; size + PAYLOAD_OFFSETS];
+    if bench.random {
+        fastrand::fill(&mut payloads);
+    }
+    let payloads = Bytes::from(payloads);
     let mut sent = u64::from(number);
     // The producers take turns.
     let turn = bench.rate.map(|rate| Duration::from_secs(1) / rate);
@@ -170,8 +180,9 @@ async fn produce(
             due = turn.map(|turn| since + turn * bench.producers);
             let key = format!("key-{}", sent % bench.keys.max(1));
             sent = sent.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(7);
-            let message =
-                v1::NewMessage { key: key.into(), payload: payload.clone(), ..v1::NewMessage::default() };
+            let offset = if bench.random { fastrand::usize(..PAYLOAD_OFFSETS) } else { 0 };
+            let payload = payloads.slice(offset..offset + size);
+            let message = v1::NewMessage { key: key.into(), payload, ..v1::NewMessage::default() };
             flights.push(async move {
                 let status = if bench.no_batching {
                     let statuses =

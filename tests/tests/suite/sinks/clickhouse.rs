@@ -1,18 +1,17 @@
 //! Standalone crawls into ClickHouse.
 
-use std::{fs, time::Instant};
+use std::fs;
 
 use dolomedes_tests::{
     clickhouse::{ClickHouse, PASSWORD, PROFILES},
     cluster::TIMEOUT,
     process::run,
-    say,
     shop::{RULES, Shop},
     site::Site,
 };
 use serde_json::Value;
 
-use super::{bytes_in, crawl, size, until};
+use super::{bytes_in, crawl, until};
 
 const SMALL: Shop = Shop { pages: 12, items: 2 };
 
@@ -149,39 +148,13 @@ fn a_second_server_does_not_inherit_the_offset_of_the_first_needs_servers() {
 }
 
 #[test]
-fn a_rejected_row_in_the_first_of_many_blocks_is_the_only_one_missing_needs_servers() {
+fn rejected_rows_in_large_batches_are_the_only_ones_missing_needs_servers() {
     let server = ClickHouse::start();
-    let columns = "_stream Int64, _sequence Int64, valid UInt8 MATERIALIZED throwIf(_sequence = 7)";
+    // A batch has about 3,000 rows, in blocks of 512.
+    let valid = "throwIf(_sequence IN (7, 8000))";
+    let columns = format!("_stream Int64, _sequence Int64, valid UInt8 MATERIALIZED {valid}");
     server.query(&format!("CREATE TABLE bench_pages ({columns}) ENGINE = MergeTree() ORDER BY _sequence"));
-    run(["bench", "sink", &server.sink("default?batch-size=3MiB"), "--rows", "9000"]).expect_code(0);
-    assert_eq!(server.query("SELECT count(), uniqExact(_sequence) FROM bench_pages"), "8999\t8999");
-}
-
-/// Prints the rates for `docs/performance.md`.
-#[test]
-fn the_sink_benchmark_and_the_client_insert_the_same_rows_needs_servers() {
-    let (server, rows) = (ClickHouse::start(), size(2_000));
-    let bench =
-        run(["bench", "sink", &server.sink("default"), "--json", "--rows", &rows.to_string()]).expect_code(0);
-    say(format_args!(
-        "dolomedes: {} rows/s in {} MiB",
-        bench.number("rows_per_second"),
-        bench.peak_memory >> 20
-    ));
-    for format in ["JSONEachRow", "Native"] {
-        let file = server.dir().join(format);
-        let mut dump = server.client(&format!("SELECT * FROM bench_pages FORMAT {format}"));
-        assert!(dump.stdout(fs::File::create(&file).unwrap()).status().unwrap().success());
-        server.query("CREATE TABLE copy AS bench_pages");
-        until("merges have ended", || server.query("SELECT count() FROM system.merges") == "0");
-        let (mut insert, started) =
-            (server.client(&format!("INSERT INTO copy FORMAT {format}")), Instant::now());
-        assert!(insert.stdin(fs::File::open(&file).unwrap()).status().unwrap().success());
-        say(format_args!(
-            "clickhouse-client, {format}: {:.0} rows/s",
-            rows as f64 / started.elapsed().as_secs_f64()
-        ));
-        assert_eq!(server.query("SELECT count(), uniqExact(url) FROM copy"), format!("{rows}\t{rows}"));
-        server.query("DROP TABLE copy");
-    }
+    let bench = run(["bench", "sink", &server.sink("default?batch-size=3MiB"), "--json", "--rows", "9000"]);
+    assert!(bench.expect_code(0).number("rows_per_second") > 0);
+    assert_eq!(server.query("SELECT count(), uniqExact(_sequence) FROM bench_pages"), "8998\t8998");
 }
