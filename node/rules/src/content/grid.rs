@@ -9,6 +9,8 @@ use crate::html::attribute;
 
 /// The limit of `colspan` in HTML.
 pub(super) const MAX_COLUMNS: usize = 1_000;
+/// A span that reaches further than this past the start of every cell only means "to the end of the row", as `colspan=100` does.
+const MAX_OVERHANG: usize = 8;
 
 pub(super) struct Grid<'a> {
     pub cells: Vec<Ref<'a>>,
@@ -69,7 +71,19 @@ impl<'a> Grid<'a> {
             }
         }
         grid.rows.retain(|row| !row.is_empty());
+        grid.trim_overhang();
         (grid.rows.len().saturating_mul(grid.width) <= max_slots).then_some(grid)
+    }
+
+    fn trim_overhang(&mut self) {
+        let last_start = |row: &Vec<Option<usize>>| {
+            row.windows(2).rposition(|pair| pair[1].is_some() && pair[0] != pair[1])
+        };
+        let used = self.rows.iter().filter_map(last_start).max().map_or(1, |before| before + 2);
+        if self.width > used + MAX_OVERHANG {
+            self.width = used;
+            self.rows.iter_mut().for_each(|row| row.truncate(used));
+        }
     }
 
     /// A `rowspan` ends with its section, which is the last one so far.

@@ -141,6 +141,8 @@ mod tests {
         for (html, expected, hidden_rows) in [
             ("<tr><th>A<th>B<tr><td rowspan='2;'>1<td>2<tr><td>3", "A,B 1,2 1,3", 0),
             ("<tr><th>A<th>B<th>C<tr><td colspan=' +2px'>1<td colspan=x>2", "A,B,C 1,1,2", 0),
+            ("<tr><th>A<th colspan=100>B<tr><td>1<td>2", "A,B 1,2", 0),
+            ("<tr><th>A<th>B<th>C<tr><td colspan=99>x<tr><td>1<td>2<td>3", "A,B,C x,x,x 1,2,3", 0),
             ("<thead><tr><th>A<th>B<tbody><tr><th>x<td><tr><th>y<td>1", "A,B x, y,1", 0),
             ("<tr><th scope=row>x<td><tr><th scope=row>y<td>1", "column 1,column 2 x, y,1", 0),
             ("<tr><th rowspan=2>A<th colspan=2>B<tr><th>c<th>d<tr><td>1<td>2<td>3", "A,B c,B d 1,2,3", 0),

@@ -19,6 +19,8 @@ const SITE_TYPES: &str = "BreadcrumbList WebSite Page Organization Corporation P
 /// JSON-LD members that describe something other than their object.
 const ASIDES: &str = "publisher isPartOf mainEntityOfPage potentialAction breadcrumb review comment isRelatedTo \
                       isSimilarTo logo sameAs";
+/// Words in the names of numbers that identify something.
+const CODES: &str = "id ids pk key code serial sku gtin ean isbn upc number no";
 
 /// One rule for each type that the page is about, where that is no typed item.
 pub(super) fn of_json_ld(document: &Document<'_>) -> Vec<Rule> {
@@ -116,7 +118,13 @@ fn fields(objects: &[&Value], prefix: &str, is_wanted: fn(&str) -> bool) -> Vec<
     for (keys, path, value) in objects.iter().take(SAMPLES).flat_map(|object| scalars(object, is_wanted)) {
         let selector = format!("{prefix}json: {}", quote(&path));
         let last = keys.last().map(|key| name(key)).unwrap_or_default();
-        let kind = elements(value).first().and_then(Value::as_str).and_then(|text| kind(&last, text));
+        let kind = match elements(value).first() {
+            Some(Value::String(text)) => kind(&last, text),
+            Some(Value::Bool(_)) => Some("boolean"),
+            // A column of numbers has only 15 digits, which a code may exceed.
+            Some(Value::Number(_)) if !mentions(&last, CODES) => Some("number"),
+            _ => None,
+        };
         if let Some((_, field)) = found.iter_mut().find(|(_, field)| field.selector == selector) {
             field.kind = field.kind.filter(|_| field.kind == kind || value.is_number());
         } else if found.len() < MAX_MEMBERS {

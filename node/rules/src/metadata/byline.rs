@@ -168,7 +168,11 @@ impl Bylines {
         let is_stated = property.contains("datePublished")
             || marks.published
             || attribute(node.value(), "pubdate").is_some();
-        let is_change = !is_stated && (property.contains("dateModified") || marks.modified);
+        // A page's only date is taken for its publication, whatever its label says.
+        let is_labelled_change =
+            tag(node.value()) == "time" && !self.dates.is_empty() && follows_update_label(node);
+        let is_change =
+            !is_stated && (property.contains("dateModified") || marks.modified || is_labelled_change);
         let is_date = is_stated || is_change || marks.date || marks.author || tag(node.value()) == "time";
         if !is_date || self.dates.len() >= MAX_FOUND {
             return;
@@ -216,6 +220,15 @@ impl Bylines {
 /// The first of those with the strongest evidence.
 fn strongest(found: &[Found]) -> Option<&Found> {
     found.iter().rev().max_by_key(|found| found.evidence)
+}
+
+fn follows_update_label(node: Ref<'_>) -> bool {
+    let label = node.prev_sibling().and_then(|it| it.value().as_text());
+    let mut marks = Marks::default();
+    for word in label.filter(|text| text.len() <= MAX_BYTES).into_iter().flat_map(|text| words(text)) {
+        marks.add(word);
+    }
+    marks.modified && !marks.published
 }
 
 fn is_linked_home(title: Ref<'_>) -> bool {
@@ -292,11 +305,25 @@ fn short_text(node: Ref<'_>) -> Option<String> {
             _ if count > MAX_NODES || text.len() > 4 * MAX_BYTES => return None,
             Some(part) => text.push_str(part),
             None if matches!(tag(inner.value()), "br" | "div" | "p" | "li" | "time") => text.push_str(" | "),
+            None if inner != node && follows_name(inner) => {
+                text.truncate(text.trim_end().len());
+                text.push_str(", ");
+            }
             None => text.push(' '),
         }
     }
     let text = collapse_whitespace(text.trim_start_matches(|c: char| c == '|' || c.is_whitespace()));
     (text.len() <= MAX_BYTES).then_some(text)
+}
+
+/// Whether an element is a link with only white space between it and an earlier link of several words.
+fn follows_name(node: Ref<'_>) -> bool {
+    let is_blank = |it: &Ref<'_>| it.value().as_text().is_some_and(|text| text.trim().is_empty());
+    let is_name = |link: Ref<'_>| {
+        let text = link.first_child().and_then(|it| it.value().as_text());
+        tag(link.value()) == "a" && text.is_some_and(|text| text.trim().contains(' '))
+    };
+    is_name(node) && node.prev_siblings().take(2).find(|it| !is_blank(it)).is_some_and(is_name)
 }
 
 /// The text of a microformat's link to an author, if it is one word in any case, such as `admin`.

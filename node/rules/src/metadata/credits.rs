@@ -104,12 +104,13 @@ impl<'d, 'a> Credits<'d, 'a> {
 
     pub(crate) fn modified(&self) -> Found<String> {
         let shown = || Some((self.bylines().modified.clone()?, Source::Page));
-        self.stated_change().or_else(shown)
+        self.stated("dateModified", &MODIFIED_TAGS).or_else(shown)
     }
 
-    /// The same without a search of the page, which few would reward.
-    pub(crate) fn stated_change(&self) -> Found<String> {
-        self.stated("dateModified", &MODIFIED_TAGS)
+    /// The same, but the page is not searched for this alone, which few would reward.
+    pub(crate) fn known_change(&self) -> Found<String> {
+        let shown = || Some((self.bylines.get()?.modified.clone()?, Source::Page));
+        self.stated("dateModified", &MODIFIED_TAGS).or_else(shown)
     }
 
     /// Whether it has a date that a page such as `About us` would lack.

@@ -519,3 +519,50 @@ fn no_mixture_of_figures_and_signs_panics() {
         assert!(item["price"].as_f64().is_some_and(|price| price > 0.0), "{text}");
     }
 }
+
+#[test]
+fn a_post_has_each_linked_author_and_its_labelled_update_and_a_list_of_posts_is_none() {
+    let text = "<p>The deploy took longer than the team had planned, and this sentence says why it did.</p>"
+        .repeat(8);
+    let post = |href: &str, by: &str| {
+        format!(
+            "<article><header><h2><a href={href}>Incident report</a></h2></header>{text}<footer>\
+             <p>Published: <time datetime=2026-01-16>Friday</time></p><p>Last updated: <time datetime=2026-09-01>Tuesday</time></p>\
+             <address>By {by}</address></footer></article>"
+        )
+    };
+    for (by, authors) in [
+        ("<a href=/a>Ann Lee</a> <a href=/c>Cyd Fox</a>", json!(["Ann Lee", "Cyd Fox"])),
+        (
+            "<a href=/a>Ann Lee</a><a href=/c>Cyd Fox</a>\n<a href=/e>Eli van Dam</a>",
+            json!(["Ann Lee", "Cyd Fox", "Eli van Dam"]),
+        ),
+        ("<a href=/a>Ann</a> <a href=/c>Lee</a>", json!(["Ann Lee"])),
+    ] {
+        let page = format!("<title>Incident report</title><main>{}</main>", post(URL, by));
+        let expected =
+            json!({"authors": authors, "date_published": "2026-01-16", "date_modified": "2026-09-01"});
+        assert_has("article", &page, expected);
+    }
+
+    let list = format!(
+        "<title>Articles by Ann Lee</title><main><h2>Articles by Ann Lee</h2> {}</main>",
+        post("/p/7", "Ann Lee")
+    );
+    assert_eq!(item_at("article", URL, &list), Value::Null);
+}
+
+#[test]
+fn the_main_content_keeps_table_values_whose_classes_name_them() {
+    let text =
+        "<p>Some description of the ticket, long enough to be the main content of this page.</p>".repeat(3);
+    for table in [
+        "<tr><th>Owner<td><a class=trac-author href=/u>eli</a><tr><th>Priority<td>minor",
+        "<tr><th>Priority<th>Owner<tr><td>minor<td class=author>eli",
+        "<thead><tr><th>Priority<th>Seen<tbody><tr><td>minor<td><b><span class=last-login>eli</span></b>",
+    ] {
+        let page = format!("<title>T</title><main><h1>Ticket</h1><table>{table}</table>{text}</main>");
+        let content = read("extract: product", URL, &page).content.unwrap();
+        assert!(content.contains("eli"), "{content}");
+    }
+}

@@ -55,7 +55,7 @@ fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
     item.set("headline", metadata::headline(document, subject));
     item.set("authors", authors);
     item.set("date_published", published);
-    item.set("date_modified", credits.stated_change());
+    item.set("date_modified", credits.known_change());
     item.set(
         "description",
         super::paragraphs(subject, "description").or_else(|| metadata::description(document)),
@@ -76,7 +76,13 @@ fn is_archive(document: &Document<'_>) -> bool {
     let Some(heading) = document.heading().map(|heading| heading.node).or_else(first_post) else {
         return false;
     };
-    heading.children().take(2).filter_map(link_target).any(|href| {
+
+    // The title of a list, such as "Articles by Ann", stands just before its first post.
+    let next = heading.next_siblings().take(2).find(|it| tag(it.value()) == "article");
+    let in_next = |span: &&Span<'_>| span.node.ancestors().take(3).any(|it| Some(it) == next);
+    let listed = next.and_then(|_| document.shown().headings.iter().find(in_next)).map(|span| span.node);
+    let links = std::iter::once(heading).chain(listed).flat_map(|heading| heading.children().take(2));
+    links.filter_map(link_target).any(|href| {
         address.target(href) == Target::OtherPage
             && address.resolve(href).is_some_and(|url| url.host() == address.fetched.host())
     })

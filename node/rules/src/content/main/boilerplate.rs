@@ -73,7 +73,28 @@ pub(super) fn hint(element: Ref<'_>) -> Hint {
         !["tag-", "category-", "has-", "with-", "no-"].iter().any(|prefix| name.starts_with(prefix))
             && !is_utility(name)
     });
-    names.flat_map(words).map(of_word).fold(hint_of_markup(element), Hint::max)
+    let of_names = names.flat_map(words).map(of_word).max().unwrap_or(Hint::None);
+    // In a table of data, a class such as `author` or `date` says what the value is.
+    if of_names == Hint::Likely && is_table_value(element) {
+        return hint_of_markup(element);
+    }
+    of_names.max(hint_of_markup(element))
+}
+
+/// Whether an element is a cell, or a phrase in one, and that cell's row or column has a header.
+fn is_table_value(element: Ref<'_>) -> bool {
+    let is_phrase =
+        |it: &Ref<'_>| matches!(tag(it.value()), "a" | "span" | "time" | "b" | "i" | "em" | "strong");
+    let cell = std::iter::once(element).chain(element.ancestors()).take(4).find(|it| !is_phrase(it));
+    let Some(row) = cell.filter(|it| matches!(tag(it.value()), "td" | "th")).and_then(|cell| cell.parent())
+    else {
+        return false;
+    };
+
+    let has_header = |row: Ref<'_>| row.children().take(4).any(|it| tag(it.value()) == "th");
+    let table = row.ancestors().nth(1);
+    let first_row = table.and_then(|table| table.descendants().take(64).find(|it| tag(it.value()) == "tr"));
+    has_header(row) || first_row.is_some_and(has_header)
 }
 
 /// Whether a label is an entry of a checklist. In a form, or with a value to send, it is that of a filter.
