@@ -1,6 +1,6 @@
 //! Runs the engine on one document, and turns its items into lines.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 
 use dolomedes_results::record::Change;
 use dolomedes_rules::{self as rules, Content, ContentFormat, FieldError, FileKind, Item, Problem};
@@ -102,13 +102,22 @@ fn review_items(input: &Input, output: &mut Output) {
 /// Moves each item to `lines`, or to `held` if it has a key or files.
 fn write_items(input: &Input, version: Option<&RuleVersion>, with: &Comparison, output: &mut Output) {
     let mut unkeyed = Vec::new();
-    let mut keyed = Vec::new();
-    let mut keys = HashSet::new();
+    let mut keyed: Vec<(u128, Item)> = Vec::new();
+    let mut positions = HashMap::new();
     for item in std::mem::take(&mut output.found.extraction.items) {
-        match key_hash(&item, version) {
-            None => unkeyed.push(item),
-            Some(key) if keys.insert(key) => keyed.push((key, item)),
-            Some(_) => output.duplicates.push(item.rule),
+        let Some(key) = key_hash(&item, version) else {
+            unkeyed.push(item);
+            continue;
+        };
+        let position = *positions.entry(key).or_insert(keyed.len());
+        match keyed.get(position) {
+            None => keyed.push((key, item)),
+            Some((_, earlier)) => {
+                if earlier.data != item.data {
+                    output.conflicts.push(item.rule.clone());
+                }
+                output.duplicates.push(item.rule);
+            }
         }
     }
 

@@ -36,6 +36,8 @@ struct Rule {
     /// Such a rule runs on every page, so its rate of success only follows the order of the crawl.
     extract: Option<Extract>,
     duplicates: u64,
+    /// The duplicates with other values than the item that was kept.
+    conflicts: u64,
 }
 
 impl Health {
@@ -79,9 +81,12 @@ impl Health {
     }
 
     /// Counts items that were dropped for their key, by the names of their rules.
-    pub fn count_duplicates(&mut self, rules: &[String]) {
-        for name in rules {
+    pub fn count_duplicates(&mut self, duplicates: &[String], conflicts: &[String]) {
+        for name in duplicates {
             self.rules.get_mut(name).into_iter().for_each(|rule| rule.duplicates += 1);
+        }
+        for name in conflicts {
+            self.rules.get_mut(name).into_iter().for_each(|rule| rule.conflicts += 1);
         }
     }
 
@@ -89,7 +94,13 @@ impl Health {
     pub fn duplicates(&self) -> impl Iterator<Item = String> {
         let rules = self.rules.iter().filter(|(_, rule)| rule.duplicates > 0);
         rules.map(|(name, rule)| {
-            format!("rule {name}: {} items were dropped as duplicates by `key`", rule.duplicates)
+            let dropped = format!("rule {name}: {} items were dropped as duplicates by `key`", rule.duplicates);
+            match rule.conflicts {
+                0 => dropped,
+                count => format!(
+                    "{dropped}; {count} of them had other values than the item that was kept, so the key may need another field"
+                ),
+            }
         })
     }
 

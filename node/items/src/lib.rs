@@ -224,6 +224,8 @@ pub struct Output {
     pub held: Vec<Held>,
     /// The rule of each item that was dropped because an earlier one has its key.
     pub duplicates: Vec<String>,
+    /// The same for those of them that had other values than the earlier one.
+    pub conflicts: Vec<String>,
     /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
     pub data_hash: Option<u64>,
     /// What to compare the next visit with.

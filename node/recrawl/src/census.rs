@@ -90,6 +90,8 @@ pub(crate) struct Page {
     pub streak: u32,
     /// The site still leads to it, but the rules have found no key on it, or it redirects for the time being.
     pub is_blank: bool,
+    /// Whether it is a listing whose only items are entries with keys.
+    has_only_entries: bool,
     /// Whether it is only requested with data from another page.
     is_built: bool,
 }
@@ -115,6 +117,7 @@ impl Page {
             is_fresh: false,
             streak: 0,
             is_blank: false,
+            has_only_entries: false,
             is_built: false,
         }
     }
@@ -300,6 +303,14 @@ impl Census {
         page.streak = history.streak;
         self.has_live_seed |= root == Some(Root::Seed) && page.state == State::Read;
         page.is_listing = latest.listing.is_some();
+        let has_entries =
+            |name: &str| rules.profile(name).is_some_and(|it| it.has_each && !it.key.is_empty());
+        page.has_only_entries = page.is_listing
+            && !page.lacks_ids
+            && latest
+                .rules
+                .iter()
+                .all(|rule| rule.items == 0 && rule.keys.is_empty() || has_entries(&rule.name));
         // A rule runs only on a page that matches its `expect.page`.
         let is_valid =
             latest.rules.iter().any(|rule| rules.profile(&rule.name).is_some_and(|it| it.checks_pages));
@@ -530,6 +541,10 @@ impl Census {
 
     /// The rounds that may leave a page out: 1, 3, 7 and 15, and then all. A link to it ends that.
     pub(crate) fn rests(&self, page: &Page) -> u32 {
+        // The entries of a replaced list no longer count, and a cursor in its URLs would leave more such pages in each round.
+        if page.has_only_entries && self.has_live_seed && self.reach(page) == Some(Reach::Unlinked) {
+            return u32::MAX;
+        }
         match page.streak {
             _ if !self.is_abandoned(page) => 0,
             visits @ ..=4 => (1 << visits) - 1,

@@ -1,5 +1,7 @@
 //! Draws the conclusions from a census. Give it every key, then ask for the pages to edit. If none is visited again, conclude, and
 //! ask for each key whether it is gone.
+//!
+//! Reconciliation sets dead URLs aside, because only it knows that no page links to them.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

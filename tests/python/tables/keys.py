@@ -153,3 +153,40 @@ def test_a_job_keeps_its_table_through_the_loss_of_a_node(options):
     contains(run("job", "wait", "a"), "records_lost")
     assert prices(json_lines(run("job", "items", "a"))) == expected
     run("job", "refresh", "a", "--wait", "--strict")
+
+
+@pytest.mark.parametrize(("prices_of_pages", "differing"), [([[5, 5], [5]], 0), ([[5, 6], [5]], 1), ([[5], [6, 6]], 1)])
+def test_the_run_says_if_a_dropped_duplicate_had_other_values(prices_of_pages, differing):
+    first, second = ([{"id": 1, "price": price} for price in page] for page in prices_of_pages)
+    site = Site({"/": json_response({"hits": first, "next": "/2"}), "/2": json_response({"hits": second})})
+    spider = Spider(site.url(), {**HITS, "follow": {"json": "$.next"}})
+    assert not spider.round() and spider.table() == {1: 5}
+    contains(spider.stderr, "2 items were dropped as duplicates by `key`" + ("; 1 of them had other values" if differing else "\n"))
+
+
+@pytest.mark.parametrize("next_page", [{"follow": {"json": "$.next"}}, {"paginate": {"param": "page"}}])
+def test_a_listing_that_nofollow_cuts_short_is_incomplete(next_page):
+    def page(request):
+        number = int(request.query.removeprefix("page=") or 1)
+        body = {"hits": [{"id": number, "price": 5}] * (number <= 3), "next": f"/?page={number + 1}" if number < 3 else None}
+        return Response(json.dumps(body), "application/json", headers={"X-Robots-Tag": "none" if number == 2 else "all"})
+
+    spider = Spider(Site(default=page).url(), {**HITS, **next_page})
+    assert "rule_links_forbidden" in spider.round() and list(spider.table()) == [1, 2]
+    assert not spider.round("--ignore-robots", how="--fresh") and sorted(spider.table()) == [1, 2, 3]
+
+
+def test_pages_with_outdated_cursors_do_not_pile_up_and_come_back_with_a_link():
+    ids = list(range(40))
+
+    def page(request):
+        rest = [it for it in ids if it > int(request.query.removeprefix("after=") or -1)]
+        return hits(rest[:8], next=f"/?after={rest[7]}" if rest[8:] else None)
+
+    site = Site(default=page)
+    spider = Spider(site.url(), {**HITS, "follow": {"json": "$.next"}})
+    for first in [0, 1, 2, 3, 4, 5, 0, 2]:
+        ids[:] = range(first, 40)
+        site.log.clear()
+        assert not spider.round() and sorted(spider.table()) == ids
+        assert len(site.requests("/")) <= 13

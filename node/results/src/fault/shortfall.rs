@@ -29,6 +29,8 @@ pub enum Kind {
     OutOfScope,
     /// A trial has stopped the pattern of a page that a rule wants.
     Withheld,
+    /// A page's `nofollow` has stopped a link that only a rule leads along.
+    Nofollow,
     /// A sitemap is unreadable, in whole or in part.
     Sitemap,
     /// The browser's page may lack content.
@@ -101,6 +103,7 @@ impl Kind {
             Self::Links => "links_dropped",
             Self::OutOfScope => "request_out_of_scope",
             Self::Withheld => "pages_withheld",
+            Self::Nofollow => "rule_links_forbidden",
             Self::Sitemap => "sitemap_unreadable",
             Self::Rendering => "render_incomplete",
             Self::Extraction => "extraction",
@@ -140,6 +143,9 @@ impl Kind {
             Self::Links => "add the missing URLs or the site's sitemap as seeds",
             Self::OutOfScope => "start over with --scope any --fresh (or --exclude it)",
             Self::Withheld => "if such links only read, pass --follow-action REGEX (or else --exclude them)",
+            Self::Nofollow => {
+                "if the site is yours, start over with --ignore-robots --fresh (or else drop the rule's link)"
+            }
             Self::Sitemap => "have the site repair it (a new crawl can use seeds and --no-sitemaps)",
             Self::Rendering => "inspect it with `dolomedes fetch --render always`",
             Self::Extraction => "inspect it with `dolomedes fetch --body` (or --exclude it)",

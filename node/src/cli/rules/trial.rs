@@ -126,7 +126,7 @@ impl Trial {
             output.found.extraction.drop_routes();
         }
         self.health.count(&output.found.extraction.counts);
-        self.health.count_duplicates(&output.duplicates);
+        self.health.count_duplicates(&output.duplicates, &output.conflicts);
         self.text += std::str::from_utf8(&output.lines)?;
         page.diagnostics.texts().for_each(|text| self.note(text.to_owned()));
         output

@@ -53,6 +53,9 @@ pub struct KeyVerdict {
     /// See [`KeyRow::turn`].
     #[prost(uint32, tag = "4")]
     pub turn: u32,
+    /// If the claim is denied, the digest of the item that has the key. Present only on request.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub kept: Option<Bytes>,
 }
 
 /// The reply to [`ClaimKeys`], in the cursor of a [`Reply::Replayed`].
@@ -102,7 +105,13 @@ pub struct ClaimItems {
     /// The worker that will have the record.
     #[prost(fixed64, tag = "8")]
     pub worker: u64,
+    /// Asks for [`KeyVerdict::kept`]. Needs cluster version [`KEPT_SINCE`].
+    #[prost(bool, tag = "9")]
+    pub wants_kept: bool,
 }
+
+/// The cluster version that introduced [`ClaimItems::wants_kept`].
+pub const KEPT_SINCE: u32 = 6;
 
 /// An entry of [`ClaimItems`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]

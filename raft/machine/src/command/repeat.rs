@@ -1,4 +1,6 @@
 //! Visits messages again in their round, because a later finding has put their results in doubt.
+//!
+//! `--traps off` uses this command, which spares the frontier from storing skipped links.
 
 use super::{QueueId, rounds::Fingerprint};
 

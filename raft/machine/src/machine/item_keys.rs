@@ -140,7 +140,15 @@ impl ApplyContext<'_, '_> {
         let now = self.now;
         let mut verdicts = Vec::with_capacity(command.claims.len());
         for item in &command.claims {
-            verdicts.push(self.claim_one(queue, item.key, |last| claim(last, command, item, now))?);
+            let mut kept = None;
+            let verdict = self.claim_one(queue, item.key, |last| {
+                let next = claim(last, command, item, now);
+                if next.is_none() && command.wants_kept {
+                    kept = last.and_then(|row| row.digest.clone());
+                }
+                next
+            })?;
+            verdicts.push(KeyVerdict { kept, ..verdict });
         }
         Ok(KeyVerdicts { verdicts }.to_reply())
     }
@@ -157,7 +165,13 @@ impl ApplyContext<'_, '_> {
         if Some(&next) != last.as_ref() {
             self.store.rows.put(Family::State, key, to_row(&next));
         }
-        Ok(KeyVerdict { granted: true, previous: next.previous, version: next.version, turn: next.turn })
+        Ok(KeyVerdict {
+            granted: true,
+            previous: next.previous,
+            version: next.version,
+            turn: next.turn,
+            kept: None,
+        })
     }
 
     pub(super) fn edit_keys(&mut self, queue: QueueId, edits: &[KeyEdit]) -> Result<Reply> {

@@ -4,6 +4,9 @@
 //! [`Family::Seen`] with group, generation, queue (u64). Tags are frozen; integers are big endian, byte strings escaped
 //! ([`dolomedes_storage::codec::key`]).
 //!
+//! The schedule orders keys by due time, so a host with a million URLs cannot starve others. One small row per key lists its
+//! leased messages, so leasing rewrites no payloads.
+//!
 //! [`Family::State`]: dolomedes_storage::engine::Family::State
 //! [`Family::Seen`]: dolomedes_storage::engine::Family::Seen
 

@@ -186,7 +186,7 @@ impl Extractor {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), note.clone());
         }
         if !output.duplicates.is_empty() {
-            self.watch.stats.rule_health().count_duplicates(&output.duplicates);
+            self.watch.stats.rule_health().count_duplicates(&output.duplicates, &output.conflicts);
         }
         if !output.found.extraction.counts.is_empty() {
             let warnings = self.watch.stats.rule_health().count(&output.found.extraction.counts);

@@ -376,6 +376,9 @@ impl LinkCollector<'_> {
         for link in self.follow.links {
             let position = self.outlinks.len();
             self.record.links.found = self.record.links.found.saturating_add(1);
+            if self.nofollow_page && self.follow.only.is_some() && withheld.is_none() {
+                self.forbid(self.source.link(link.url.as_str(), self.task.depth + 1, TaskKind::Page, None));
+            }
             self.link(link.url.as_str(), false, withheld);
             if let Some((message, priority)) = self.outlinks.get_mut(position).zip(link.priority) {
                 message.priority = priority;
@@ -393,12 +396,15 @@ impl LinkCollector<'_> {
             let link = planned.url.as_str();
             self.record.links.found = self.record.links.found.saturating_add(1);
             self.has_links |= !self.nofollow_page;
+            let is_next = self.follow.next_page.is_some_and(|next| next.is_same(planned));
             if self.nofollow_page {
                 self.nofollow(link);
+                if !self.at_last_depth() {
+                    self.forbid(self.source.built(planned, is_next));
+                }
             } else if self.at_last_depth() {
                 self.skips.add(self.source, link, SkipReason::Depth, None);
             } else {
-                let is_next = self.follow.next_page.is_some_and(|next| next.is_same(planned));
                 let verdict = self.source.built(planned, is_next);
                 let verdict = if planned.is_link { self.unless_marked(link, verdict) } else { verdict };
                 if let (true, LinkVerdict::New(message)) = (is_next, &verdict) {
@@ -408,6 +414,14 @@ impl LinkCollector<'_> {
             }
         }
         self.outlinks.extend(links);
+    }
+
+    /// Reports a rule's link that the page's `nofollow` stops, if it would have been queued.
+    fn forbid(&mut self, verdict: LinkVerdict) {
+        if matches!(verdict, LinkVerdict::New(_)) {
+            let cause = "the page is marked `nofollow`, so the links of its rules were not followed";
+            self.diagnostics.lose(Kind::Nofollow, cause);
+        }
     }
 
     /// Passes the page to the trap detector and removes the links that only lead further into a trap.

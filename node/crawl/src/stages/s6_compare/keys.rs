@@ -5,7 +5,9 @@ use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_raft::command::{
     Command, Extension, QueueId,
     inventory::Reach,
-    item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
+    item_keys::{
+        ClaimItems, ClaimKeys, ItemClaim, KEPT_SINCE, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS,
+    },
     reconcile::Step,
     rounds,
 };
@@ -85,6 +87,7 @@ impl Keys {
             follows_loss: plan.revisit.granted.lost,
             url: plan.work.task.url.clone(),
             worker: self.worker,
+            wants_kept: self.head.0.has_version(KEPT_SINCE),
             claims: claims.to_vec(),
         };
         Some(Step::Claim(claim).to_command(queue))
@@ -149,6 +152,11 @@ impl Keys {
         for mut item in items {
             if let Some(verdict) = item.key.and_then(|_| verdicts.next()) {
                 if !verdict.granted {
+                    let differs = verdict.kept.is_some_and(|kept| !kept.is_empty() && kept != item.digest());
+                    // The item of a page that the site no longer links to is expected to be out of date.
+                    if differs && plan.reach() == Reach::Linked {
+                        output.conflicts.push(item.rule.clone());
+                    }
                     output.duplicates.push(item.rule);
                     continue;
                 }
