@@ -1,5 +1,7 @@
 //! A standalone node: a data directory, its engine, and one group with a sole voter. It runs the cluster code without a
 //! network.
+//!
+//! An embedded crawl writes its rows to RocksDB's write-ahead log too, because `why` reads them from another process.
 
 use std::{
     fs::File,

@@ -1,4 +1,6 @@
 //! Bounds the requests in flight to one IP address or proxy, however many host names lead there.
+//!
+//! The limit is in the fetcher, because only the fetcher knows where a request goes.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -3,6 +3,8 @@
 //! A server can send one window per round trip, and a request that stops reading has to buffer as much. Neither library can
 //! change the stream window of an open connection. So a connection gets a wide window when it is opened, if the budget has one,
 //! and a narrow connection that carries a large body is replaced.
+//!
+//! hyper's adaptive window is not used, because it has no bound over all connections.
 
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

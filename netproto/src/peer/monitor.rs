@@ -2,6 +2,9 @@
 //!
 //! When a peer's address fails, the monitor tries a reverse tunnel and then relays. It returns to the address when that works again.
 //! Two workers rarely call each other, so they probe each other only at first and after a failure.
+//!
+//! Routes change in the background, because trying relays in each call would delay the refused connection that starts a
+//! failover.
 
 use std::{
     collections::{BTreeMap, HashMap},

@@ -1,6 +1,9 @@
 //! Renders pages in the system's Chromium, which it drives through the DevTools protocol on a pipe. The browser has no network:
 //! it gets each response from the caller's [`Network`].
 //!
+//! Time is real, because Chromium's virtual time would run ahead of workers and animation frames. The client is our own,
+//! because no crate speaks the protocol over a pipe.
+//!
 //! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]

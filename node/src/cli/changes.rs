@@ -24,16 +24,21 @@ pub(super) fn run(args: &ChangesArgs) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     };
     let mut counts = BTreeMap::<_, u64>::new();
+    let mut has_printed_all = true;
     let mut print = |change: Difference| {
         *counts
             .entry((if change.rule.is_some() { "item" } else { "page" }, change.change.as_str()))
             .or_default() += 1;
         let text = if args.json { serde_json::to_string(&change)? } else { change.to_string() };
-        Ok(writeln!(std::io::stdout(), "{text}")?)
+        Ok(writeln!(std::io::stdout(), "{text}").inspect_err(|_| has_printed_all = false)?)
     };
     unless_closed(round.items(&mut print))?;
     if round.has_content || !round.has_items {
         unless_closed(round.pages(&mut print))?;
+    }
+    // After `| head`, the counts would be too low.
+    if !has_printed_all {
+        return Ok(Exit::Done);
     }
 
     let parts = Vec::from_iter(

@@ -94,7 +94,7 @@ async fn surviving_results(
     client: &dolomedes_netproto::wire::Client,
     progress: impl FnMut(u64) + Copy + Send + Sync + 'static,
 ) -> anyhow::Result<Results> {
-    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
     let started = std::time::Instant::now();
     loop {
         let attempt = async {
@@ -103,10 +103,10 @@ async fn surviving_results(
             Results::on_survivors(client, &up, progress).await
         };
         match attempt.await {
-            Err(error) if started.elapsed() < PATIENCE => eprintln!("trying again: {error:#}"),
+            Err(error) if started.elapsed() < TIMEOUT => eprintln!("trying again: {error:#}"),
             result => return result,
         }
-        tokio::time::sleep(PATIENCE / 10).await;
+        tokio::time::sleep(TIMEOUT / 10).await;
     }
 }
 

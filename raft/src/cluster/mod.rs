@@ -1,5 +1,9 @@
 //! A cluster node: its Raft groups, routing to other nodes, and the membership controller. The gRPC API is in the
 //! `node` crate.
+//!
+//! A node's number is never reused. A node is identified by the hash of its key, so a repeated join returns the same number.
+//! Addresses are in group 0, not in the Raft membership. A node reports its incarnation to group 0, where a repeated number
+//! reveals an old disk.
 
 mod address_book;
 mod arbiter;

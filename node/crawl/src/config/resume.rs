@@ -119,7 +119,7 @@ impl JobSpec {
         ensure!(
             changed.is_empty(),
             "the data directory holds a crawl that was started with a different {}; repeat the original \
-             options, pass --fresh to start over, or choose another --data-dir{}",
+             options, pass --fresh to start over, or choose another --name or --data-dir{}",
             changed.join(", "),
             if changed == ["--exclude"] { "; --apply removes an exclusion" } else { "" }
         );

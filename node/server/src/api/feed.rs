@@ -1,4 +1,7 @@
 //! Follows the change feed of group 0 on its leader, for lock waiters and watches. One task reads it for all of them.
+//!
+//! Only the next waiter is woken, so the cost of a grant does not depend on their number. Waiters are queued in the state
+//! machine, so their positions survive a leader change.
 
 use std::{
     collections::{HashMap, VecDeque},

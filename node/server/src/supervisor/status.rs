@@ -1,4 +1,7 @@
 //! What a node reports about its parts of a job: their activity and their waiting records.
+//!
+//! `failed` is not a replicated state, because its cause may be temporary. A poll that was slow is repeated less often, so
+//! that open jobs do not add to an overload.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,4 +1,6 @@
 //! Compares the tables of the sinks with a job's current items, and repairs them.
+//!
+//! An offset cannot show that a table was edited or restored.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},

@@ -1,4 +1,6 @@
 //! Stages 6 and 7 of a visit: the comparison with the last one, and the record.
+//!
+//! Every visit ends here, so this is where `--purpose` removes a reserved response, before the spool or any sink sees it.
 
 use dolomedes_items::Comparison;
 use dolomedes_netproto::fetch::Fetched;

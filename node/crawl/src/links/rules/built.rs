@@ -1,4 +1,7 @@
 //! The frontier messages of requests that rules have built.
+//!
+//! A request that contains data from its page is dependent, so that each round builds it from fresh data. The same holds for
+//! a listing's next page.
 
 use anyhow::Context as _;
 use dolomedes_raft::{

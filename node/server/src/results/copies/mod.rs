@@ -3,6 +3,8 @@
 //! Group 0 stores a record of each part: the nodes that are to have it and, once its writer is gone, where it ends. The leader of
 //! that group takes a `survey` of the nodes' disks, changes the records as [`plan`] says, and has each node's `store` pull what it
 //! lacks. Neither results nor the progress of a copy pass through Raft.
+//!
+//! Receivers pull, so a slow one does not hold up the crawl.
 
 mod controller;
 pub mod plan;

@@ -1,5 +1,8 @@
 //! `--sink postgres://…`: one table of current items for each rule, and one of page records. A batch is committed together with
 //! its offset, so a repeated one is recognized.
+//!
+//! Only a batch that the sink has attempted before is skipped as a repeat, because a restored crawler reuses sequence
+//! numbers.
 
 mod claims;
 mod connect;

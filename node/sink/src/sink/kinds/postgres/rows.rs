@@ -24,7 +24,7 @@ const MAX_MS: usize = 120_000;
 /// Each try of a slow row costs a timeout, so its part is split into more than two.
 const SLOW_PARTS: usize = 16;
 /// After this time, a slow part is rejected whole.
-const PATIENCE: Duration = Duration::from_secs(BATCH_TIMEOUT.as_secs() / 2);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(BATCH_TIMEOUT.as_secs() / 2);
 
 /// A line and the reason why it is rejected.
 pub(super) type Rejected = Vec<(String, String)>;
@@ -112,7 +112,7 @@ impl Session {
             }
 
             let is_slow = is_timeout(refusal);
-            if rows.len() > 1 && !(is_slow && started.elapsed() > PATIENCE) {
+            if rows.len() > 1 && !(is_slow && started.elapsed() > SPLIT_TIMEOUT) {
                 let size = rows.len().div_ceil(if is_slow { SLOW_PARTS } else { 2 });
                 parts.extend(rows.chunks(size).rev().map(|part| (part.to_vec(), false)));
             } else if is_slow && rows.len() == 1 && !is_second_try {

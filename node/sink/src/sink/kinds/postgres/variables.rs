@@ -1,4 +1,5 @@
 //! libpq's `PG*` variables. The command that the user runs writes them into the address, so a node never reads its own.
+//! That also lets the job policy check the real destination.
 
 use std::path::Path;
 
