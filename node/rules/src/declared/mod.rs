@@ -98,6 +98,11 @@ impl<'a> Graph<'a> {
         titles.map(|title| without_site(title, &self.site_names, true))
     }
 
+    /// The title with its last part, which may belong to the page's name and not to the site's.
+    pub(crate) fn whole_title(&self) -> Option<&str> {
+        Some(without_site(self.title.as_ref()?, &self.site_names, false))
+    }
+
     /// The limit that has cut any value short.
     pub(crate) fn exceeded(&self) -> Option<&'static str> {
         self.work.check().err()

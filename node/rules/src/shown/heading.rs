@@ -33,8 +33,11 @@ impl<'a> Heading<'a> {
         let logo = shown.headings.first().filter(|first| is_logo_of_directory(first.node, address));
         let logo = Vec::from_iter(logo.map(|logo| shown.plain(logo.range.clone())));
         let sites: Vec<String> = graph.site_names.iter().chain(&logo).map(|name| letters(name)).collect();
+        // If the logo's name stands in front, what follows a bar is not the site's name.
+        let whole =
+            graph.whole_title().filter(|title| logo.iter().any(|name| title.starts_with(name.as_str())));
         let titles: Vec<Words> =
-            graph.titles().map(|title| Words::of(without_site(title, &logo, false))).collect();
+            graph.titles().chain(whole).map(|title| Words::of(without_site(title, &logo, false))).collect();
         let likeness = |span: &Span<'_>| {
             let words = Words::of(&shown.text[span.range.clone()]);
             titles.iter().map(|title| title.likeness(&words)).fold(0.0, f32::max)

@@ -566,3 +566,14 @@ fn the_main_content_keeps_table_values_whose_classes_name_them() {
         assert!(content.contains("eli"), "{content}");
     }
 }
+
+#[test]
+fn a_bar_in_the_title_of_a_post_does_not_hide_it() {
+    let page = "<title>Marsh Blog - Ops | why and how we moved</title><header><h1><a href=/blog/>Marsh Blog</a></h1></header>\
+        <article><h2><a href=/blog/ops.html>Ops | why and how we moved</a></h2><p>Back next week.</p>\
+        <footer><time datetime=2026-05-03>Sunday</time><address>By <a href=/a>Ann Lee</a></address></footer></article>";
+    assert_eq!(
+        item_at("article", "https://shop.example/blog/ops.html", page)["headline"],
+        "Ops | why and how we moved"
+    );
+}
