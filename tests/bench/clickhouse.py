@@ -58,9 +58,9 @@ def measure(binary: str, port: int, rows: int, native: Path) -> dict[str, float]
         subprocess.run(client(port, f"SELECT * FROM {TABLE} FORMAT Native"), stdout=file, check=True)
     check_and_empty()
 
-    with native.open("rb") as file:
+    with native.open("rb") as source:
         started = time.monotonic()
-        subprocess.run(client(port, f"INSERT INTO {TABLE} FORMAT Native"), stdin=file, check=True)
+        subprocess.run(client(port, f"INSERT INTO {TABLE} FORMAT Native"), stdin=source, check=True)
         peer = rows / (time.monotonic() - started)
     check_and_empty()
     return {"sink_rows_per_second": sink, "client_rows_per_second": round(peer), "ratio": round(sink / peer, 2)}
