@@ -81,10 +81,16 @@ pub fn run(options: &Options) -> Usage {
 
 async fn fill(client: &Client, mut left: u32) {
     client.create_queue(QUEUE, v1::QueueRules::default()).await.unwrap();
-    let message = v1::NewMessage { payload: vec![b'x'; 100].into(), ..Default::default() };
+    // Random bytes keep their size on disk.
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut message = |_| {
+        let mut payload = vec![0; 100];
+        random.fill(&mut payload);
+        v1::NewMessage { payload: payload.into(), ..Default::default() }
+    };
     while left > 0 {
         let count = left.min(BATCH);
-        client.put(QUEUE, vec![message.clone(); count as usize]).await.unwrap();
+        client.put(QUEUE, (0..count).map(&mut message).collect()).await.unwrap();
         left -= count;
     }
 }
