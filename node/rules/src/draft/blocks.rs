@@ -115,6 +115,7 @@ impl<'a> Survey<'a> {
             let class = css::classes(child).min_by_key(|class| Reverse(counts.get(class)));
             let class =
                 class.filter(|class| !matches!(tag, "li" | "tr") || counts.get(class) >= Some(&MIN_BLOCKS));
+            let class = class.filter(|_| !css::is_stripe(child));
             let has_generated_class =
                 class.is_none() && tag == "li" && attribute(child.value(), "class").is_some();
             let heading = has_generated_class.then(|| heading_in(child)).flatten();

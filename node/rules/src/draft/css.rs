@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use ego_tree::NodeRef;
 
 use super::outline::{mentions, name};
-use crate::content::tag;
+use crate::content::{grid, tag};
 use crate::document::{Document, Node};
 use crate::html::attribute;
 use crate::select::{Css, Flow, Selector};
@@ -49,7 +49,6 @@ pub(super) fn language<'a>(root: Element<'a>) -> Option<&'a str> {
 
 /// The element behind a block that belongs to the same entry, such as the second row of a story or the `dd` of a `dt`.
 pub(super) fn tail(block: Element<'_>) -> Option<Element<'_>> {
-    let kind = |it: Element<'_>| (tag(it.value()).to_owned(), classes(it).next().map(str::to_owned));
     if !matches!(tag(block.value()), "tr" | "dt" | "h2" | "h3" | "h4" | "h5") {
         return None;
     }
@@ -60,7 +59,27 @@ pub(super) fn tail(block: Element<'_>) -> Option<Element<'_>> {
     block
         .next_siblings()
         .find(|it| it.value().is_element())
-        .filter(|next| is_repeated && kind(*next) != kind(block))
+        .filter(|next| is_repeated && kind(*next) != kind(block) && !have_same_columns(block, *next))
+}
+
+fn kind(element: Element<'_>) -> (&str, Option<&str>) {
+    (tag(element.value()), classes(element).next())
+}
+
+/// Whether both are rows with the same two or more columns, and so entries of one table.
+fn have_same_columns<'a>(row: Element<'a>, other: Element<'a>) -> bool {
+    let widths = |row| children(row).map(|cell| grid::span(cell.value(), "colspan"));
+    tag(row.value()) == "tr" && widths(row).nth(1).is_some() && widths(row).eq(widths(other))
+}
+
+/// Whether the row's class only colours every other row.
+pub(super) fn is_stripe<'a>(row: Element<'a>) -> bool {
+    let alternates = |siblings: &mut dyn Iterator<Item = Element<'a>>| {
+        let mut rows = siblings.filter(|it| it.value().is_element());
+        rows.next().is_some_and(|next| kind(next) != kind(row) && have_same_columns(row, next))
+            && rows.next().is_some_and(|next| kind(next) == kind(row))
+    };
+    alternates(&mut row.next_siblings()) || alternates(&mut row.prev_siblings())
 }
 
 pub(super) fn count_classes<'a>(elements: impl Iterator<Item = Element<'a>>) -> Counts<'a> {

@@ -6,6 +6,7 @@ use super::{
     candidates::{self, Candidate, Rank, Wanted, is_same, names_former},
     next,
     outline::{self, Field, Rule, quote},
+    rows,
     trial::{MAX_CANDIDATES, Trial, is_missing, with_root},
 };
 use crate::{
@@ -218,6 +219,7 @@ fn list(page: &Page<'_>, examples: &[Example<'_>]) -> Option<(String, Vec<Found>
     });
     let mut seen = std::collections::HashSet::new();
     for each in lists?.into_iter().filter(|each| seen.insert(each.clone())) {
+        let each = rows::without_dividers(each, page);
         let Some(trial) = Trial::new("", Some(&each), &["template: x".to_owned()]) else { continue };
         let blocks = with_root(page, |document, root| {
             let scopes = trial.scopes(document, root);

@@ -1,4 +1,4 @@
-//! Adapts a rule for the rows of a table to its header rows, and to cells that span several rows.
+//! Adapts a rule for the rows of a table to its header rows and dividers, and to cells that span several rows.
 
 use super::{
     blocks::is_header_row,
@@ -15,9 +15,45 @@ fn span(cell: Element<'_>) -> usize {
     grid::span(cell.value(), "rowspan")
 }
 
-/// Leaves out the header rows. If the first columns span rows, it counts the cells from the end of each row, and takes those
+/// Narrows an `each` so that it leaves out *dividers*: rows with one value, such as a date, that head a group of entries.
+/// An entry may have one value too, so a divider must also have markup that no full row has.
+pub(super) fn without_dividers(each: String, page: &Page<'_>) -> String {
+    let Some((css, _)) = split_css(&each) else { return each };
+    let narrowed = with_root(page, |document, root| {
+        let rows = css::select(document, document.as_html(&root)?, css);
+        let (full, sparse): (Vec<_>, Vec<_>) =
+            rows.into_iter().filter(|row| tag(row.value()) == "tr").partition(|row| filled_cells(*row) > 1);
+        let first = *full.first().filter(|_| full.len() >= sparse.len())?;
+
+        let is_one_cell = |row: &Element<'_>| {
+            css::children(*row).count() == 1
+                && css::children(*row).all(|cell| grid::span(cell.value(), "colspan") > 1)
+        };
+        // Below a cell that spans rows, the rest of an entry may be one wide cell.
+        let has_spans = full.iter().flat_map(|row| css::children(*row)).any(|cell| span(cell) > 1);
+        if !has_spans && sparse.iter().any(is_one_cell) {
+            return Some(format!("{css}:not(:has(> [colspan]:only-child))"));
+        }
+
+        let known = css::count_classes(full.iter().copied());
+        let cell_classes = |row| css::children(row).map(|cell| css::classes(cell).next());
+        let mut unlike = sparse.iter().filter(|row| !cell_classes(**row).eq(cell_classes(first)));
+        let class = unlike.find_map(|row| css::classes(*row).find(|class| !known.contains_key(class)))?;
+        let is_repeated = css::count_classes(sparse.iter().copied()).get(class) > Some(&1);
+        is_repeated.then(|| format!("{css}:not(.{})", css::identifier(class)))
+    });
+    narrowed.flatten().map_or(each.clone(), |css| format!("css: {}", quote(&css)))
+}
+
+fn filled_cells(row: Element<'_>) -> usize {
+    let has_text = |node: Element<'_>| node.value().as_text().is_some_and(|text| !text.trim().is_empty());
+    css::children(row).filter(|cell| cell.descendants().any(has_text)).count()
+}
+
+/// Leaves out the header rows and dividers. If the first columns span rows, it counts the cells from the end of each row, and takes those
 /// that a row lacks from the last row that has them.
 pub(super) fn follow_spans(rule: &mut Rule, page: &Page<'_>) {
+    rule.each = rule.each.take().map(|each| without_dividers(each, page));
     let Some((each, _)) = rule.each.as_deref().and_then(split_css) else { return };
     let each = each.to_owned();
     with_root(page, |document, root| {

@@ -5,13 +5,17 @@ use super::{HTML, JSON, run};
 use crate::{Draft, Extraction, Page};
 
 fn drafted(content_type: &str, body: &str) -> Result<String, String> {
+    drafted_from(content_type, body, &[])
+}
+
+fn drafted_from(content_type: &str, body: &str, examples: &[(String, String)]) -> Result<String, String> {
     let url = "https://shop.example/catalogue/".parse().unwrap();
     let content_type = ContentType::parse(content_type);
     let page = Page { url: &url, content_type: content_type.as_ref(), body: body.as_bytes() };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(8 << 20);
         thread
-            .spawn_scoped(scope, || Draft::new(&page, &[], &[]).map(|draft| draft.text))
+            .spawn_scoped(scope, || Draft::new(&page, examples, &[]).map(|draft| draft.text))
             .unwrap()
             .join()
             .unwrap()
@@ -251,5 +255,49 @@ fn lists_are_read_as_they_are_written() {
         let (rules, Extraction { items, .. }) = extracted(HTML, &body);
         assert_eq!((items.len(), items.last().map(|item| json!(item.data))), (count, Some(last)), "{rules}");
         assert!(rules.contains("key: ["), "{rules}");
+    }
+}
+
+#[test]
+fn stripes_and_dividers_change_no_row_of_a_table() {
+    // What stands before the rows 1, 4 and 7, and the attributes of the odd rows, the even rows and the first cells.
+    for (divider, odd, even, cell) in [
+        ("", "class=alt", "", ""),
+        ("", "", "class=shaded", ""),
+        ("", "class=light", "class=dark", "class=name"),
+        ("<tr><td colspan=2>Group", "", "", ""),
+        ("<tr><th colspan=2>Group", "class=alt", "", ""),
+        ("<tr class=day><td><div>Monday</div><td>", "", "", "class=name"),
+    ] {
+        let mut body = "<table class=list>".to_owned();
+        for number in 1..=9 {
+            body += if number % 3 == 1 { divider } else { "" };
+            let row = if number % 2 == 1 { odd } else { even };
+            body += &format!("<tr {row}><td {cell}>Name {number}<td>Town {number}");
+        }
+        let expected = Vec::from_iter((1..=9).map(|it| json!([format!("Name {it}"), format!("Town {it}")])));
+
+        for example in [None, Some(1), Some(2), Some(4)] {
+            let of_row = |row| [("a".into(), format!("Name {row}")), ("b".into(), format!("Town {row}"))];
+            let rules =
+                drafted_from(HTML, &body, &Vec::from_iter(example.into_iter().flat_map(of_row))).unwrap();
+            let mut found = Vec::new();
+            for item in run(Some(&rules), None, HTML, body.as_bytes()).items {
+                let mut values = Vec::from_iter(json!(item.data).as_object().unwrap().values().cloned());
+                values.sort_by_key(Value::to_string);
+                found.push(json!(values));
+            }
+            assert_eq!(found, expected, "{body}\n{rules}");
+        }
+    }
+}
+
+#[test]
+fn an_entry_with_one_value_is_no_divider() {
+    let full = repeat(5, "<tr><td>Name @<td>Town @");
+    for sparse in ["<tr><td>Alone @<td>", "<tr class=new><td>Alone @<td>", "<tr><td>Alone @"] {
+        let (rules, extraction) =
+            extracted(HTML, &format!("<table class=list>{full}{}</table>", repeat(2, sparse)));
+        assert_eq!(extraction.items.len(), 7, "{rules}");
     }
 }
