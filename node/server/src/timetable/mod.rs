@@ -2,6 +2,7 @@
 //! `--expire-after` is over. Each job has a [`Record`] in the checkpoint `job/NAME/times`.
 
 mod record;
+mod stalls;
 mod watch;
 
 use std::{
@@ -27,6 +28,7 @@ use tonic::{Code, Status};
 
 use self::{
     record::{Action, Now, Observed, Record},
+    stalls::Stalls,
     watch::RoundWatch,
 };
 use crate::{
@@ -94,6 +96,7 @@ struct Memory {
     problems: BTreeMap<JobId, v1::Problem>,
     watches: BTreeMap<JobId, RoundWatch>,
     passes: BTreeMap<u32, Pass>,
+    stalls: Stalls,
 }
 
 /// The last look at all jobs of a group, and how long it holds.
@@ -174,24 +177,42 @@ impl Timetable {
         }) {
             return;
         }
+
         let mut quiet = MAX_QUIET;
-        for job in listing.jobs() {
-            match timeout(self.jobs.node.extend(JOB_TIMEOUT), self.follow(job, actions)).await {
-                Ok(Ok(wait)) => quiet = quiet.min(wait),
-                Ok(Err(status)) if !matches!(status.code(), Code::Unavailable | Code::Unknown) => {
+        for job in self.plan_pass(group, &listing) {
+            let turn = timeout(self.jobs.node.extend(JOB_TIMEOUT), self.follow(job, actions)).await;
+            match turn.unwrap_or_else(|_| Err(Status::unavailable("the cluster does not answer in time"))) {
+                Ok(wait) => quiet = quiet.min(wait),
+                Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {
+                    let has_lasted = self.memory().stalls.add(job.id, Instant::now());
+                    if has_lasted {
+                        self.report(&job.name, job.id, Some(status.message().to_owned()));
+                    }
+                    return;
+                }
+                Err(status) => {
                     self.report(&job.name, job.id, Some(status.message().to_owned()));
                     quiet = quiet.min(RETRY_DELAY);
                 }
-                // The group's other jobs would wait as long.
-                Ok(Err(_)) | Err(_) => return,
             }
+            self.memory().stalls.remove(job.id);
         }
+        self.memory().passes.insert(group, Pass { listing, settings_updates, until: started + quiet });
+    }
+
+    /// Forgets the group's deleted jobs, and returns the others in the order of their turns.
+    fn plan_pass<'a>(&self, group: u32, listing: &'a Listing) -> Vec<&'a Listed> {
         let listed: BTreeSet<u64> = listing.iter().map(|it| it.info.id).collect();
+        let exists = |(of, queue): &JobId| *of != group || listed.contains(queue);
         let mut memory = self.memory();
-        memory.records.retain(|(of, queue), _| *of != group || listed.contains(queue));
-        memory.problems.retain(|(of, queue), _| *of != group || listed.contains(queue));
-        memory.watches.retain(|(of, queue), _| *of != group || listed.contains(queue));
-        memory.passes.insert(group, Pass { listing, settings_updates, until: started + quiet });
+        memory.records.retain(|job, _| exists(job));
+        memory.problems.retain(|job, _| exists(job));
+        memory.watches.retain(|job, _| exists(job));
+        memory.stalls.retain(exists);
+
+        let mut jobs = Vec::from_iter(listing.jobs());
+        jobs.sort_by_key(|job| memory.stalls.rank(job.id));
+        jobs
     }
 
     /// Does what is due for a job, and returns how long nothing else is.
