@@ -33,6 +33,7 @@ struct Rule {
     best: u32,
     has_uncounted_items: bool,
     may_be_idle: bool,
+    needs_json: bool,
     /// Such a rule runs on every page, so its rate of success only follows the order of the crawl.
     extract: Option<Extract>,
     duplicates: u64,
@@ -46,7 +47,7 @@ impl Health {
         self.rules.values_mut().for_each(|rule| rule.active = false);
         for profile in profiles {
             let rule = self.rules.entry(profile.name.clone()).or_default();
-            (rule.active, rule.extract) = (true, profile.extract);
+            (rule.active, rule.extract, rule.needs_json) = (true, profile.extract, profile.needs_json);
         }
         if self.rules.len() > MAX_RULES {
             self.rules.retain(|_, rule| rule.active);
@@ -151,6 +152,7 @@ impl Rule {
             _ if is_partial && (pages < u64::from(SAMPLE) || self.extract.is_some()) => return None,
             (_, 0) if self.has_uncounted_items => return None,
             (0, _) if self.may_be_idle => return None,
+            (0, _) if self.needs_json => Symptom::NoJson,
             (0, _) => Symptom::NoPage,
             _ if empty == pages => Symptom::NoItem,
             (_, 1..) if missing_required == items => Symptom::NoCompleteItem,
@@ -165,6 +167,8 @@ impl Rule {
 pub enum Symptom {
     /// It has matched no page.
     NoPage,
+    /// It has matched no page, and runs only on JSON.
+    NoJson,
     /// Its pages are all empty.
     NoItem,
     /// All of its items lack a required field.
@@ -179,6 +183,9 @@ impl Symptom {
         }
         let problem = match self {
             Self::NoPage => "has matched no page; check its `match`",
+            Self::NoJson => {
+                "has matched no page; check its `match`, and if the server answers with HTML, pass --header 'Accept: application/json'"
+            }
             Self::NoItem => "has produced no item; check its selectors",
             Self::NoCompleteItem => "lacks a required field in every item; see their `errors`",
         };

@@ -382,6 +382,7 @@ impl Census {
         }
         let expects_items = !rule.fields.is_empty() && rule.bounds.min_items != Some(0);
         match self.matched.get(&rule.name) {
+            None if rule.needs_json => Some(Symptom::NoJson),
             None => Some(Symptom::NoPage),
             Some(false) if expects_items => Some(Symptom::NoItem),
             Some(_) => None,

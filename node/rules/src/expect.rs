@@ -1,6 +1,6 @@
 //! `expect`: what a rule says about its pages, and about the items of a round.
 
-use super::{Extract, RuleSet, rule::Source};
+use super::{Extract, RuleSet, document::Format, rule::Source};
 
 #[derive(Debug, Default)]
 pub(super) struct Expect {
@@ -39,6 +39,8 @@ pub struct Profile {
     pub calls: bool,
     /// Its `extract`. Such a rule runs on pages of every kind, so many are empty.
     pub extract: Option<Extract>,
+    /// Whether it runs only on JSON.
+    pub needs_json: bool,
     /// Whether it has `expect.page`.
     pub checks_pages: bool,
     /// Those of its `expect`.
@@ -59,6 +61,7 @@ impl RuleSet {
                 has_each: !rule.each.is_empty() || rule.call.is_some(),
                 calls: rule.call.is_some(),
                 extract: rule.extract,
+                needs_json: rule.reading.is_none() && rule.reads(Format::Json) && !rule.reads(Format::Html),
                 checks_pages: !rule.expect.page.is_empty(),
                 bounds: rule.expect.bounds.clone(),
             });

@@ -120,6 +120,15 @@ def test_a_seed_that_redirects_to_a_sign_in_page_gets_a_warning():
     assert "/account redirects to a sign-in page" in Crawl(site.url("/account")).start().finish().stderr
 
 
+def test_a_seed_that_has_moved_to_another_site_is_named_until_it_is_followed():
+    new = Site({"/": html(links("/a")), "/a": html("A")})
+    old = Site({"/": redirect("/home"), "/home": redirect(new.url(host="new.test")), "/list": html(links("/home"))})
+    job = Crawl(old.url(), "--refresh")
+    assert omitted(job) == [["moved_seeds"], []]
+    assert omitted(job, "--follow-moved-seeds") == [[], []] and new.requests("/a")
+    assert omitted(Crawl(old.url("/list"))) == [[], []]
+
+
 def test_a_rate_limit_and_a_former_page_are_not_restricted():
     site = Site({"/": front(4), "/login": html("Who?")}, default=lambda it: article(it) if it.headers["Cookie"] else redirect("/login"))
     site.routes["/a/3"] = Response(status=403, headers={"Retry-After": "0"})

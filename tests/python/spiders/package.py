@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass
-from datetime import date
+from datetime import UTC, date, datetime
 from pathlib import Path
 
 import dolomedes
@@ -282,11 +282,11 @@ def test_a_retry_and_a_renamed_callback_bring_back_no_old_items():
         assert names(run.current_items()) == ["Desk", "Lamp 1"]
 
 
-def test_a_page_that_is_read_twice_and_a_rounded_id_get_warnings(capsys):
-    @dolomedes.rule(fields={"id": int})
+def test_a_page_that_is_read_twice_and_a_rounded_id_or_time_get_warnings(capsys):
+    @dolomedes.rule(fields={"id": int, "at": datetime})
     def parse(page, step=0):
-        yield {"id": 2**60 + 1}
+        yield {"id": 2**60 + 1, "at": datetime(2026, 1, 2, 3, 4, 5, 678901, UTC)}
         yield from page.follow_all(css="a", carried={"step": step + 1})
 
     dolomedes.crawl(shop(1).url(), parse, sink="parquet", **LOCAL).wait()
-    contains(capsys.readouterr().err, "its items come twice", f"rounds the integer {2**60 + 1}")
+    contains(capsys.readouterr().err, "its items come twice", f"rounds the integer {2**60 + 1}", "cuts the time 2026-01-02T03:04:05.678901")

@@ -40,6 +40,13 @@ def test_a_run_that_gets_only_the_empty_last_page_does_not_blame_the_rule():
     assert len(spider.items()) == 10 and not complaints(stderr)
 
 
+def test_a_rule_for_json_that_gets_html_names_the_header():
+    site = Site({"/": lambda it: hits([1]) if it.headers["Accept"] == "application/json" else html("The API, for browsers")})
+    assert "--header 'Accept: application/json'" in Spider(site.url(), HITS).run().stderr
+    spider = Spider(site.url(), HITS)
+    assert not complaints(spider.run("--header", "Accept: application/json").stderr) and len(spider.items()) == 1
+
+
 def test_an_interrupted_crawl_blames_no_rule():
     site = shop()
     gate = site.routes["/3"] = Gate(hits([3]))

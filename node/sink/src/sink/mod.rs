@@ -131,7 +131,7 @@ pub enum SinkError {
     #[error(transparent)]
     Storage(#[from] dolomedes_storage::Error),
     /// There is a file that this crawl did not write.
-    #[error("`{}` exists and is not from this crawl; move it or choose another --out", path.display())]
+    #[error("`{}` exists and is not from this crawl; move it or choose another --out or --name", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,

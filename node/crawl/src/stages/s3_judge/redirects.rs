@@ -17,7 +17,7 @@ use crate::{
         redirect::{self, Hop},
         rules::LinkRules,
     },
-    model::{error_code::ErrorCode, shortfall::Kind, sign_in::SignIns},
+    model::{error_code::ErrorCode, omission::Omission, shortfall::Kind, sign_in::SignIns},
     stages::{
         Again, Draft, End, Links,
         s1_plan::{Plan, Planner},
@@ -187,6 +187,9 @@ impl Redirects {
             draft.diagnostics.lose(Kind::Links, note);
         } else {
             draft.diagnostics.note(note);
+        }
+        if reason == SkipReason::Scope && plan.work.task.is_seed() {
+            draft.diagnostics.omit(Omission::MovedSeed);
         }
         if self.links.assets && target.host_str() != plan.work.url.host_str() {
             let host = target.host_str().unwrap_or_default();

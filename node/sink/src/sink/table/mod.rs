@@ -112,6 +112,20 @@ fn number(value: &str) -> Option<f64> {
     Some(number)
 }
 
+/// Warns once if a time loses digits.
+fn milliseconds(value: &str) -> Option<i64> {
+    static WARNED: std::sync::Once = std::sync::Once::new();
+    let time = time(value)?.and_utc();
+    if !time.timestamp_subsec_nanos().is_multiple_of(1_000_000) {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "a table cuts the time {value} to milliseconds; to keep every digit, give that field a text type"
+            );
+        });
+    }
+    Some(time.timestamp_millis())
+}
+
 #[inline(always)]
 fn scalar(value: &str, kind: Kind, text: &mut String) -> Option<Cell> {
     match kind {
@@ -119,7 +133,7 @@ fn scalar(value: &str, kind: Kind, text: &mut String) -> Option<Cell> {
         Kind::Bool => value.parse().ok().map(Cell::Bool),
         Kind::Integer => value.parse().ok().map(Cell::Integer),
         Kind::Number => number(value).map(Cell::Number),
-        Kind::Time => time(&json::text(value)).map(|time| Cell::Time(time.and_utc().timestamp_millis())),
+        Kind::Time => milliseconds(&json::text(value)).map(Cell::Time),
         Kind::Text => {
             let start = text.len();
             text.push_str(&json::text(value));
