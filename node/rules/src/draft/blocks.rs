@@ -58,7 +58,10 @@ pub(super) fn rule<'a>(document: &'a Document<'a>) -> Option<Rule> {
     let mut candidates: Vec<_> = survey.groups.iter().filter(|group| group.is_candidate()).collect();
     candidates.sort_by_cached_key(|group| Reverse(group.blocks().map(|(_, size)| size).sum::<usize>()));
     let rated = candidates.into_iter().take(MAX_CANDIDATES).map(|group| {
-        let samples: Vec<_> = group.blocks().map(|(block, _)| block).take(SAMPLES).collect();
+        // In a sorted list, the first blocks may all have one value in a field.
+        let blocks = Vec::from_iter(group.blocks().map(|(block, _)| block));
+        let count = blocks.len().min(SAMPLES);
+        let samples = Vec::from_iter((0..count).map(|at| blocks[at * blocks.len() / count]));
         let parts = parts::varying(document, &samples);
         let score = parts::weight(&parts) * group.blocks().count() / samples.len();
         let score = if is_in_carousel(samples[0]) { score.div_ceil(CAROUSEL_DIVISOR) } else { score };

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use ego_tree::NodeId;
 use serde_json::Value;
 
 use super::css::{self, Element};
@@ -322,7 +323,7 @@ fn for_place<'a>(place: Place<'a>, scope: Element<'a>, wanted: &Wanted<'_>, all:
         if let Some(xpath) = by_label(element) {
             all.push(Candidate {
                 has_regex,
-                rank: Rank::Label,
+                rank: if follows_row_heading(element) { Rank::Context } else { Rank::Label },
                 selector: format!("xpath: {}{options}", quote(&xpath)),
                 css: None,
             });
@@ -396,6 +397,12 @@ fn css_selectors<'a>(element: Element<'a>, scope: Element<'a>) -> Vec<(Rank, Str
         if scope.value().is_element() { format!(":scope > {counted}") } else { counted },
     ));
     all
+}
+
+/// Whether the `th` before it has several values, so that it names an entry rather than a property of the page.
+fn follows_row_heading(cell: Element<'_>) -> bool {
+    let is_cell = |it: Element<'_>| tag(it.value()) == "td";
+    is_cell(cell) && cell.next_siblings().find(|it| it.value().is_element()).is_some_and(is_cell)
 }
 
 /// The XPath of an element that follows its label, as in a table of properties.
@@ -496,13 +503,16 @@ pub(super) fn propose_each<'a>(
                 let matches = searches.entry(css.clone()).or_insert_with(search);
                 let missed = siblings().filter(|it| !matches.contains(&it.id())).count();
                 if matches.contains(&block.id()) && 2 * missed < count {
-                    fitting.push((missed, css));
+                    let is_foreign = |id: &NodeId| {
+                        root.tree().get(*id).and_then(css::table_kind) != css::table_kind(block)
+                    };
+                    fitting.push((missed, matches.iter().any(is_foreign), css));
                 }
             }
-            // Those that select all siblings come first.
-            fitting.sort_by_key(|(missed, _)| *missed);
-            let partial = fitting.iter().find(|(missed, _)| *missed > 0);
-            all.extend(fitting.iter().take(3).chain(partial).map(|(_, css)| format!("css: {}", quote(css))));
+            // Those that select all siblings come first, and of these the ones without the rows of other tables.
+            fitting.sort_by_key(|(missed, has_foreign_rows, _)| (*missed, *has_foreign_rows));
+            let partial = fitting.iter().find(|(missed, ..)| *missed > 0);
+            all.extend(fitting.iter().take(3).chain(partial).map(|(.., css)| format!("css: {}", quote(css))));
         }
     }
     let mut seen = HashSet::new();

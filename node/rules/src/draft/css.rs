@@ -66,6 +66,11 @@ fn kind(element: Element<'_>) -> (&str, Option<&str>) {
     (tag(element.value()), classes(element).next())
 }
 
+/// The tag and class of a row's table.
+pub(super) fn table_kind(row: Element<'_>) -> Option<(&str, Option<&str>)> {
+    row.ancestors().nth(1).filter(|_| tag(row.value()) == "tr").map(kind)
+}
+
 /// Whether both are rows with the same two or more columns, and so entries of one table.
 fn have_same_columns<'a>(row: Element<'a>, other: Element<'a>) -> bool {
     let widths = |row| children(row).map(|cell| grid::span(cell.value(), "colspan"));

@@ -45,7 +45,8 @@ fn by_texts(rule: &Rule, all: &[Value]) -> Vec<String> {
         let is_text = |item: &Value| item[&field.name].as_str().is_some_and(|text| !text.is_empty());
         let may_change =
             field.kind == Some("date") || field.selector.contains("type: date") || names_amount(&field.name);
-        if may_change || !all.iter().all(is_text) {
+        if may_change || !all.iter().all(is_text) || all.iter().all(|item| is_time_of_day(&item[&field.name]))
+        {
             continue;
         }
         names.push(field.name.clone());
@@ -57,6 +58,11 @@ fn by_texts(rule: &Rule, all: &[Value]) -> Vec<String> {
         }
     }
     Vec::new()
+}
+
+/// Such values may differ on one page, but recur on the next.
+fn is_time_of_day(value: &Value) -> bool {
+    value.as_str().is_some_and(|text| text.parse::<chrono::NaiveTime>().is_ok())
 }
 
 /// Adds the page's address as a field. It is the canonical one if the site states those reliably.

@@ -178,12 +178,16 @@ pub(super) fn from_examples(
                 let found = found.ok_or_else(|| {
                     format!(
                         "`{text}` is not on the page as the value of an element; copy it as the page shows it, write a number \
-                         or date as in JSON, or pass --render always if a script adds it"
+                         or date as in JSON, or pass --render always if a script adds it; for a part of a long text, give all of it and \
+                         add a `regex` to the field"
                     )
                 })?;
                 rule.fields.push(found.field);
             }
             rule.when = beyond_heading(&rule.fields, &[]);
+            if may_be_list && wanted.len() > 1 {
+                rule.doubts.extend(doubt_about_list(page, &wanted));
+            }
         }
     }
     // A field may be named like a word of the template language.
@@ -193,6 +197,16 @@ pub(super) fn from_examples(
     let text = outline::write([&rule]);
     RuleSet::parse(&text).map_err(|error| format!("the examples give no valid rule: {error}"))?;
     Ok(rule)
+}
+
+/// Warns if an example is an entry of a list, although the examples together have given none.
+fn doubt_about_list(page: &Page<'_>, examples: &[Example<'_>]) -> Option<String> {
+    let listed = examples.iter().find(|example| list(page, std::slice::from_ref(example)).is_some())?;
+    Some(format!(
+        "`{}` is in a list, but no entry has all the examples, so the rule gives one item for the whole page; for the list, give only \
+         values of one entry, and add a heading above it as a field such as {{xpath: 'preceding::h2[1]'}}",
+        listed.name
+    ))
 }
 
 /// Nearly every page has a heading, so an item needs one of its other values. The fields that are `common` do not count either.

@@ -1,11 +1,15 @@
 //! Finds the link to the next page.
 
+use std::collections::HashMap;
+
 use super::{
     css::{self, Element},
     outline::quote,
 };
 use crate::{content::tag, document::Document, html::attribute, values::collapse_whitespace};
 
+/// A page may repeat its pager above and below the list, and for small screens.
+const MAX_PAGERS: usize = 4;
 const SELECTORS: [&str; 6] =
     ["a[rel~=next]", "link[rel~=next]", "a.next", ".next > a", "a[aria-label^=next i]", "a[class*=next i]"];
 const LABELS: [&str; 11] = [
@@ -67,16 +71,26 @@ fn labelled<'a>(document: &'a Document<'a>) -> Option<String> {
             .and_then(href)
             .is_some_and(|first| is_page(first) && links.iter().all(|it| href(it) == Some(first)))
     });
-    by_markup.map(|css| format!("css: {}", quote(css))).or_else(|| {
-        let links =
-            root.descendants().filter(|it| tag(it.value()) == "a" && it.descendants().nth(8).is_none());
-        links.into_iter().find_map(|link| {
-            let text: String =
-                link.descendants().filter_map(|it| it.value().as_text()).map(|it| &**it).collect();
-            let text = collapse_whitespace(&text);
-            let label = text.trim_matches([' ', '\u{a0}', '>', '»', '›', '→']).to_lowercase();
-            (LABELS.contains(&&*label) && href(&link).is_some_and(is_page))
-                .then(|| format!("xpath: {}", quote(&format!("//a[normalize-space()=\"{text}\"]"))))
-        })
-    })
+    if let Some(css) = by_markup {
+        return Some(format!("css: {}", quote(css)));
+    }
+
+    let mut links = Vec::new();
+    let mut counts = HashMap::<String, usize>::new();
+    for link in root.descendants().filter(|it| tag(it.value()) == "a" && it.descendants().nth(8).is_none()) {
+        let text: String = link.descendants().filter_map(|it| it.value().as_text()).map(|it| &**it).collect();
+        let text = collapse_whitespace(&text);
+        let label = text.trim_matches([' ', '\u{a0}', '>', '»', '›', '→', '↓']).to_lowercase();
+        let Some(href) = href(&link) else { continue };
+        // A menu or a teaser says "more" too, but leads to another path.
+        let continues_page =
+            || document.resolve(href).is_ok_and(|url| url.path() == document.page.url.path());
+        if (LABELS.contains(&&*label) || label == "more" && continues_page()) && is_page(href) {
+            *counts.entry(text.clone()).or_default() += 1;
+            links.push(text);
+        }
+    }
+    // A word that many entries have, such as a tag named "next", is no pager.
+    let text = links.iter().find(|text| counts[*text] <= MAX_PAGERS)?;
+    Some(format!("xpath: {}", quote(&format!("//a[normalize-space()=\"{text}\"]"))))
 }

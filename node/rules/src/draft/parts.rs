@@ -51,7 +51,8 @@ struct Walk<'a> {
     counts: Counts<'a>,
 }
 
-/// The parts that at least a third of the blocks have, with different values, and that no earlier part repeats.
+/// The parts that at least a third of the blocks have, with different values, and that no earlier part repeats. A named column of a
+/// table counts even with one value, because it may have others on the next page.
 pub(super) fn varying<'a>(document: &'a Document<'a>, blocks: &[Element<'a>]) -> Vec<Part<'a>> {
     let mut walk = Walk {
         document,
@@ -72,11 +73,21 @@ pub(super) fn varying<'a>(document: &'a Document<'a>, blocks: &[Element<'a>]) ->
         walk.block += 1;
     }
     let mut kept: Vec<Part<'_>> = Vec::new();
+    let header = blocks.first().and_then(|block| header_of(*block));
     for part in walk.parts {
         let first = part.texts().next();
+        let is_column = || {
+            let cell = part
+                .values
+                .iter()
+                .flatten()
+                .next()
+                .filter(|_| part.role == Role::Text && part.steps.len() == 2);
+            header.zip(cell).is_some_and(|(header, (cell, _))| column(document, header, *cell).is_some())
+        };
         if kept.len() < MAX_FIELDS
             && 3 * part.texts().count() >= blocks.len()
-            && part.texts().any(|text| Some(text) != first)
+            && (part.texts().any(|text| Some(text) != first) || is_column())
             && !kept.iter().any(|other| other.texts().eq(part.texts()))
         {
             kept.push(part);
@@ -171,9 +182,7 @@ pub(super) fn fields<'a>(
     blocks: &[Element<'a>],
     parts: Vec<Part<'a>>,
 ) -> Vec<Field> {
-    let table = blocks[0].ancestors().nth(1).filter(|it| tag(it.value()) == "table");
-    let header =
-        table.and_then(|table| table.children().flat_map(css::children).find(|row| is_header_row(*row)));
+    let header = header_of(blocks[0]);
     let is_cut_title = |part: &Part<'_>| {
         part.role == Role::Text
             && parts.iter().any(|it| it.role == Role::Attribute("title") && it.steps.starts_with(&part.steps))
@@ -208,6 +217,11 @@ pub(super) fn fields<'a>(
         })
     };
     parts.iter().filter(|part| !is_cut_title(part)).filter_map(field).collect()
+}
+
+fn header_of(row: Element<'_>) -> Option<Element<'_>> {
+    let table = row.ancestors().nth(1).filter(|it| tag(it.value()) == "table")?;
+    table.children().flat_map(css::children).find(|row| is_header_row(*row))
 }
 
 /// The name of the table column that holds an element, if the header has a cell for each of its row.

@@ -1,5 +1,7 @@
 //! Adapts a rule for the rows of a table to its header rows and dividers, and to cells that span several rows.
 
+use std::collections::BTreeSet;
+
 use super::{
     blocks::is_header_row,
     css::{self, Element},
@@ -11,11 +13,14 @@ use crate::{
     content::{grid, tag},
 };
 
+/// The classes of dividers that a selector names.
+const MAX_DIVIDERS: usize = 4;
+
 fn span(cell: Element<'_>) -> usize {
     grid::span(cell.value(), "rowspan")
 }
 
-/// Narrows an `each` so that it leaves out *dividers*: rows with one value, such as a date, that head a group of entries.
+/// Narrows an `each` so that it leaves out *dividers*: rows between the entries with at most one value, such as a date.
 /// An entry may have one value too, so a divider must also have markup that no full row has.
 pub(super) fn without_dividers(each: String, page: &Page<'_>) -> String {
     let Some((css, _)) = split_css(&each) else { return each };
@@ -25,6 +30,8 @@ pub(super) fn without_dividers(each: String, page: &Page<'_>) -> String {
             rows.into_iter().filter(|row| tag(row.value()) == "tr").partition(|row| filled_cells(*row) > 1);
         let first = *full.first().filter(|_| full.len() >= sparse.len())?;
 
+        let mut narrowed = css.to_owned();
+
         let is_one_cell = |row: &Element<'_>| {
             css::children(*row).count() == 1
                 && css::children(*row).all(|cell| grid::span(cell.value(), "colspan") > 1)
@@ -32,15 +39,24 @@ pub(super) fn without_dividers(each: String, page: &Page<'_>) -> String {
         // Below a cell that spans rows, the rest of an entry may be one wide cell.
         let has_spans = full.iter().flat_map(|row| css::children(*row)).any(|cell| span(cell) > 1);
         if !has_spans && sparse.iter().any(is_one_cell) {
-            return Some(format!("{css}:not(:has(> [colspan]:only-child))"));
+            narrowed += ":not(:has(> [colspan]:only-child))";
         }
 
-        let known = css::count_classes(full.iter().copied());
+        let (known, counts) =
+            (css::count_classes(full.iter().copied()), css::count_classes(sparse.iter().copied()));
         let cell_classes = |row| css::children(row).map(|cell| css::classes(cell).next());
-        let mut unlike = sparse.iter().filter(|row| !cell_classes(**row).eq(cell_classes(first)));
-        let class = unlike.find_map(|row| css::classes(*row).find(|class| !known.contains_key(class)))?;
-        let is_repeated = css::count_classes(sparse.iter().copied()).get(class) > Some(&1);
-        is_repeated.then(|| format!("{css}:not(.{})", css::identifier(class)))
+        let mut excluded = BTreeSet::new();
+        for row in sparse.iter().filter(|row| !is_one_cell(row)) {
+            let Some(class) = css::classes(*row).find(|class| !known.contains_key(class)) else { continue };
+            let is_blank = css::children(*row).all(|cell| !cell.has_children());
+            if is_blank || counts.get(class) > Some(&1) && !cell_classes(*row).eq(cell_classes(first)) {
+                excluded.insert(class);
+            }
+        }
+        for class in excluded.into_iter().take(MAX_DIVIDERS) {
+            narrowed += &format!(":not(.{})", css::identifier(class));
+        }
+        Some(narrowed)
     });
     narrowed.flatten().map_or(each.clone(), |css| format!("css: {}", quote(&css)))
 }

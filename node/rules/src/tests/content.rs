@@ -327,3 +327,23 @@ fn main_content_lacks_what_no_reader_takes_for_it() {
         assert!(found.contains("tank 4") && !found.contains(unwanted), "{found}");
     }
 }
+
+#[test]
+fn a_short_list_of_posts_keeps_their_titles() {
+    for (count, heading, wrapper) in [(2, "h2", ""), (3, "h2", ""), (3, "h1", "<li>"), (5, "h1", "<li>")] {
+        let mut posts = String::new();
+        for number in 0..count {
+            let text =
+                if number == 0 { "<p>One line.</p>".to_owned() } else { prose(&format!("topic {number}")) };
+            posts += &format!(
+                "{wrapper}<article><header><{heading}><a href=/p{number}>Title {number}</a></{heading}></header>{text}</article>"
+            );
+        }
+        let page = format!("<header><h1><a href=/>Notes</a></h1></header><main><ol>{posts}</ol></main>");
+        let text = content(ContentFormat::Text, true, &page);
+        assert!(
+            text.contains("One line") && (0..count).all(|it| text.contains(&format!("Title {it}"))),
+            "{text}"
+        );
+    }
+}

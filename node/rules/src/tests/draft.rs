@@ -5,20 +5,16 @@ use super::{HTML, JSON, run};
 use crate::{Draft, Extraction, Page};
 
 fn drafted(content_type: &str, body: &str) -> Result<String, String> {
-    drafted_from(content_type, body, &[])
+    drafted_from(content_type, body, &[]).map(|draft| draft.text)
 }
 
-fn drafted_from(content_type: &str, body: &str, examples: &[(String, String)]) -> Result<String, String> {
+fn drafted_from(content_type: &str, body: &str, examples: &[(String, String)]) -> Result<Draft, String> {
     let url = "https://shop.example/catalogue/".parse().unwrap();
     let content_type = ContentType::parse(content_type);
     let page = Page { url: &url, content_type: content_type.as_ref(), body: body.as_bytes() };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(8 << 20);
-        thread
-            .spawn_scoped(scope, || Draft::new(&page, examples, &[]).map(|draft| draft.text))
-            .unwrap()
-            .join()
-            .unwrap()
+        thread.spawn_scoped(scope, || Draft::new(&page, examples, &[])).unwrap().join().unwrap()
     })
 }
 
@@ -167,6 +163,8 @@ fn the_next_page_is_followed() {
         (HTML, format!("{list}<li class='next'><a href='/more'>→</a>"), true),
         (HTML, format!("{list}<a href='/desk'>Next desk</a><a href='/more'> <b>Next</b> »</a>"), true),
         (HTML, format!("{list}<a class='next' href='#'>Next</a>"), false),
+        (HTML, format!("{list}{}<a href='/more'>Older</a>", "<a href='/tag'>next</a>".repeat(5)), true),
+        (HTML, format!("{list}<a href='/more'>More</a>"), false),
         (JSON, r#"{"links": {"next": "/more"}, "data": [{"a": 1}]}"#.into(), true),
     ] {
         let (rules, extraction) = extracted(content_type, &body);
@@ -268,6 +266,7 @@ fn stripes_and_dividers_change_no_row_of_a_table() {
         ("<tr><td colspan=2>Group", "", "", ""),
         ("<tr><th colspan=2>Group", "class=alt", "", ""),
         ("<tr class=day><td><div>Monday</div><td>", "", "", "class=name"),
+        ("<tr class=gap><td></td><td></td>", "", "", ""),
     ] {
         let mut body = "<table class=list>".to_owned();
         for number in 1..=9 {
@@ -279,8 +278,9 @@ fn stripes_and_dividers_change_no_row_of_a_table() {
 
         for example in [None, Some(1), Some(2), Some(4)] {
             let of_row = |row| [("a".into(), format!("Name {row}")), ("b".into(), format!("Town {row}"))];
-            let rules =
-                drafted_from(HTML, &body, &Vec::from_iter(example.into_iter().flat_map(of_row))).unwrap();
+            let rules = drafted_from(HTML, &body, &Vec::from_iter(example.into_iter().flat_map(of_row)))
+                .unwrap()
+                .text;
             let mut found = Vec::new();
             for item in run(Some(&rules), None, HTML, body.as_bytes()).items {
                 let mut values = Vec::from_iter(json!(item.data).as_object().unwrap().values().cloned());
@@ -300,4 +300,48 @@ fn an_entry_with_one_value_is_no_divider() {
             extracted(HTML, &format!("<table class=list>{full}{}</table>", repeat(2, sparse)));
         assert_eq!(extraction.items.len(), 7, "{rules}");
     }
+}
+
+#[test]
+fn a_link_for_more_of_the_same_page_is_followed() {
+    let list = repeat(3, "<div class='hit'><a href='/@'>Page @</a></div>");
+    let (rules, extraction) = extracted(HTML, &format!("{list}<a href='?before=7'>More&nbsp;↓</a>"));
+    assert_eq!(
+        Vec::from_iter(extraction.follow.iter().map(|link| link.url.query())),
+        [Some("before=7")],
+        "{rules}"
+    );
+}
+
+#[test]
+fn every_named_column_gives_a_field() {
+    let rows = |kind| repeat(40, &format!("<tr><td>{kind} @<td>{kind}<td>open"));
+    let body =
+        format!("<table class=list><tr><th>Title<th>Kind<th>State{}{}</table>", rows("bug"), rows("task"));
+    check(HTML, &[(body, 80, json!({"row": {"title": "bug 1", "kind": "bug", "state": "open"}}))]);
+}
+
+#[test]
+fn examples_of_one_row_give_its_table_or_a_warning() {
+    let form = "<form><table><tr><td>Filter<td>any<tr><td>Order<td>newest</table></form>";
+    let rows = repeat(9, "<tr><th>Book @<td>Author @<td>Town @");
+    let body = format!("<div id=main>{form}<h2>Shelf A</h2><table class=list>{rows}</table></div>");
+    for (values, count, is_doubted) in [
+        (["Book 2", "Author 2"], 9, false),
+        (["Author 5", "Town 5"], 9, false),
+        (["Book 2", "Shelf A"], 1, true),
+    ] {
+        let examples = [("a".into(), values[0].into()), ("b".into(), values[1].into())];
+        let Draft { text, warnings, .. } = drafted_from(HTML, &body, &examples).unwrap();
+        let items = run(Some(&text), None, HTML, body.as_bytes()).items;
+        let has_doubt = warnings.iter().any(|warning| warning.contains("`a` is in a list"));
+        assert_eq!((items.len(), has_doubt), (count, is_doubted), "{text}");
+    }
+}
+
+#[test]
+fn a_time_of_day_is_no_key() {
+    let rows = repeat(5, "<tr><td>1@:30<td>Change @");
+    let rules = drafted(HTML, &format!("<table class=log><tr><th>Time<th>Comment{rows}</table>")).unwrap();
+    assert!(rules.contains("key: [comment]"), "{rules}");
 }

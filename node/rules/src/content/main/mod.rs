@@ -91,7 +91,7 @@ fn remove_before_heading(element: &Element<'_>, heading: &Heading<'_>, removed: 
         let is_notice = child.hint == Hint::Secondary && child.text.all < MAX_NOTICE;
         if is_menu || is_notice {
             removed.insert(child.node.id());
-        } else {
+        } else if !overview::is_post(child) {
             remove_before_heading(child, heading, removed);
         }
     }
@@ -125,7 +125,8 @@ fn choose(article: &Element<'_>, overview: &Element<'_>, declared: Declared) -> 
         return if cards > 0.5 { Choice::Overview } else { Choice::Uncertain };
     }
     let is_scattered = share(flow) < 0.25;
-    let is_list = !says_article && (is_scattered && cards > 0.4 || flow < MAX_SECTION && cards > 0.5);
+    let is_list =
+        !says_article && (is_scattered && cards > 0.4 || flow < MAX_SECTION && cards > 0.5 || cards > 0.9);
     let has_sections =
         is_scattered && !is_story && flow < MAX_SECTION && kept < if says_article { 0.3 } else { 0.85 };
     let is_product = declared.is_product && !says_article && overview.text.all >= MIN_ARTICLE;

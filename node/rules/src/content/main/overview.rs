@@ -118,6 +118,13 @@ fn remove_other_products(element: &Element<'_>, removed: &mut FxHashSet<NodeId>)
 
 /// The kind of the children that are cards, each of which links to a page.
 fn card_kind<'a>(element: &Element<'a>) -> Option<(&'a str, &'a str)> {
+    let mut posts = element.children.iter().filter(|it| is_post(it));
+    if let (Some(first), Some(second)) = (posts.next(), posts.next())
+        && first.kind() == second.kind()
+    {
+        return Some(first.kind());
+    }
+
     if element.children.len() < MIN_CARDS {
         return None;
     }
@@ -128,6 +135,18 @@ fn card_kind<'a>(element: &Element<'a>) -> Option<(&'a str, &'a str)> {
     let cards: Vec<_> = element.children.iter().filter(is_card).map(Element::kind).collect();
     let kind = *cards.get(cards.len() / 2)?;
     (cards.iter().filter(|it| **it == kind).count() >= MIN_CARDS).then_some(kind)
+}
+
+/// Whether it is an `article` whose heading links to its own page. Two of them already make a list.
+pub(super) fn is_post(element: &Element<'_>) -> bool {
+    let article = match &element.children[..] {
+        [only] if element.tag() == "li" => only,
+        _ => element,
+    };
+    let is_linked_title =
+        |it: &Element<'_>| it.tag() == "h1" && it.leads_away && it.text.links == it.text.all;
+    article.tag() == "article"
+        && (article.has_linked_heading || article.has_title && article.find(&is_linked_title).is_some())
 }
 
 /// The characters in cards.
