@@ -35,6 +35,9 @@ use crate::backoff::Backoff;
 pub const SINCE: u32 = 5;
 /// The first byte of their payloads.
 pub(super) const TAG: u8 = 0xD1;
+const PROBE: &[u8] = &[TAG];
+/// A probe through a tunnel that the sender does not use yet. Older nodes ignore the second byte.
+const TRIAL: &[u8] = &[TAG, 1];
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The interval while a route or a round trip is changing.
 const SHORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -80,14 +83,23 @@ impl PathMonitor {
         Arc::new(Self { peers, own_port, is_worker, was_reached: AtomicBool::new(false) })
     }
 
-    /// Whether a request is for [`Self::answer`], or the opening of a stream for [`Self::accept`].
+    /// Whether a request is for [`Self::answer_request`], or the opening of a stream for [`Self::accept`].
     pub fn handles(payload: &[u8]) -> bool {
         payload.first() == Some(&TAG)
+    }
+
+    /// Answers a probe or the trial of a tunnel. After a trial, the peer's calls still go to this node's address for a while.
+    pub fn answer_request(&self, from: NodeNumber, request: &[u8]) -> Bytes {
+        if request == TRIAL { self.reply(from) } else { self.answer(from) }
     }
 
     /// Answers a probe.
     pub fn answer(&self, from: NodeNumber) -> Bytes {
         self.was_reached.store(true, Relaxed);
+        self.reply(from)
+    }
+
+    fn reply(&self, from: NodeNumber) -> Bytes {
         let mut reply = ProbeReply {
             is_worker: self.is_worker,
             is_unreachable: self.is_unreachable(),
@@ -245,7 +257,7 @@ impl PathMonitor {
         // A firewall may refuse new connections while it lets the old ones go on.
         let is_in_doubt = std::mem::take(&mut path.state().has_failed_to_connect) && path.route().is_direct();
         let is_closed = is_in_doubt && !works(peer, Route::Direct).await;
-        if !is_closed && let Some((reply, round_trip)) = probe(&peer.control).await {
+        if !is_closed && let Some((reply, round_trip)) = probe(&peer.control, PROBE).await {
             path.record_round_trip(round_trip);
             path.state().reply = Some(reply.clone());
             return Some(reply);
@@ -342,13 +354,14 @@ impl Recheck {
 
 /// Whether the peer answers over a new connection.
 async fn works(peer: &Entry, route: Route) -> bool {
-    probe(&peer.control.with_route(route)).await.is_some()
+    let request = if route.is_direct() { PROBE } else { TRIAL };
+    probe(&peer.control.with_route(route), request).await.is_some()
 }
 
-async fn probe(lane: &Arc<LaneConnection>) -> Option<(ProbeReply, Duration)> {
+async fn probe(lane: &Arc<LaneConnection>, request: &'static [u8]) -> Option<(ProbeReply, Duration)> {
     lane.link().await.ok()?;
     let sent = Instant::now();
-    let reply = match lane.call(SINCE, Bytes::from_static(&[TAG]), PROBE_TIMEOUT).await {
+    let reply = match lane.call(SINCE, Bytes::from_static(request), PROBE_TIMEOUT).await {
         Ok(reply) => ProbeReply::decode(reply).ok()?,
         Err(error) if VersionMismatch::of(&error).is_some() => ProbeReply::default(),
         Err(_) => return None,

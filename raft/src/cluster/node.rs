@@ -572,7 +572,7 @@ impl Handler for PeerHandler {
         request: Bytes,
     ) -> Pending<std::result::Result<Bytes, String>> {
         if PathMonitor::handles(&request) {
-            return Box::pin(std::future::ready(Ok(self.shared.paths.answer(from))));
+            return Box::pin(std::future::ready(Ok(self.shared.paths.answer_request(from, &request))));
         }
         if request.first() != Some(&wire::TAG) {
             return self.groups.call(from, lane, request);
