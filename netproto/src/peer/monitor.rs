@@ -271,6 +271,7 @@ impl PathMonitor {
 
         path.state().reply = None;
         let route = self.find_tunnel(peer).await.unwrap_or_default();
+        path.state().set_route(route.clone());
         if !route.is_direct() {
             tracing::info!(
                 node = path.node,
@@ -279,7 +280,6 @@ impl PathMonitor {
             );
             peer.reconnect();
         }
-        path.state().set_route(route);
         None
     }
 

@@ -79,15 +79,27 @@ pub(super) struct State {
     offers: VecDeque<PeerStream>,
     /// Closes the tunnels in use.
     tunnels: CancellationToken,
+    /// Ends the attempts to reach the node's address when a tunnel takes its place. Calls would otherwise wait for their timeouts.
+    bypass: CancellationToken,
 }
 
 impl State {
     /// Closes the tunnels of the former route.
     pub(super) fn set_route(&mut self, route: Route) {
         std::mem::take(&mut self.tunnels).cancel();
+        if self.route.is_direct() && !route.is_direct() {
+            std::mem::take(&mut self.bypass).cancel();
+        }
         self.is_blocked &= !route.is_direct();
         self.route = route;
     }
+}
+
+pub(super) fn bypassed() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::ConnectionAborted,
+        "the address does not answer, and a tunnel is used from now on",
+    )
 }
 
 impl Path {
@@ -173,9 +185,14 @@ impl Path {
         limit: Duration,
         max_silence: Duration,
     ) -> io::Result<Box<dyn Stream>> {
-        let stream = self.handshake(limit, self.open(route)).await?;
-        let max_silence = if route.is_direct() { max_silence } else { MAX_TUNNEL_SILENCE };
-        Ok(Box::new(StallGuard::new(stream, self.clone(), max_silence)))
+        let (max_silence, bypass) = if route.is_direct() {
+            (max_silence, self.state().bypass.clone())
+        } else {
+            (MAX_TUNNEL_SILENCE, CancellationToken::new())
+        };
+        let opening = self.handshake(limit, self.open(route));
+        let stream = bypass.run_until_cancelled(opening).await.ok_or_else(bypassed)??;
+        Ok(Box::new(StallGuard::new(stream, self.clone(), max_silence, bypass)))
     }
 
     /// Opens a connection without any timeout.

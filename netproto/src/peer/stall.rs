@@ -15,8 +15,9 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep},
 };
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::path::Path;
+use super::path::{Path, bypassed};
 
 /// For HTTP/2's own timeout, which cannot be switched off.
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(600);
@@ -32,20 +33,38 @@ pub(super) struct StallGuard<S> {
     /// A write shows progress only if it had to wait. Otherwise it has just filled a buffer.
     is_write_blocked: bool,
     timer: Pin<Box<Sleep>>,
+    /// Ends the wait for the first byte, if the peer has been reached on another route.
+    bypass: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
 }
 
 impl<S> StallGuard<S> {
-    pub(super) fn new(stream: S, path: Arc<Path>, max_silence: Duration) -> Self {
+    pub(super) fn new(stream: S, path: Arc<Path>, max_silence: Duration, bypass: CancellationToken) -> Self {
         let timer = Box::pin(sleep(max_silence));
-        Self { stream, path, max_silence, progress_at: Instant::now(), is_write_blocked: false, timer }
+        let bypass = Some(Box::pin(bypass.cancelled_owned()));
+        Self {
+            stream,
+            path,
+            max_silence,
+            progress_at: Instant::now(),
+            is_write_blocked: false,
+            timer,
+            bypass,
+        }
     }
 
     fn on_progress(&mut self, bytes: usize) {
+        self.bypass = None;
         self.progress_at = Instant::now();
         self.path.count(bytes);
     }
 
     fn poll_stall<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if let Some(bypass) = &mut self.bypass
+            && bypass.as_mut().poll(cx).is_ready()
+        {
+            return Poll::Ready(Err(bypassed()));
+        }
+
         while self.timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
             if now > self.timer.deadline() + LATE {
@@ -130,7 +149,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_transfer_goes_on_and_a_silence_fails() {
         let (near, mut far) = duplex(1);
-        let mut near = StallGuard::new(near, Path::direct("node:1"), Duration::from_secs(4));
+        let mut near =
+            StallGuard::new(near, Path::direct("node:1"), Duration::from_secs(4), CancellationToken::new());
         tokio::spawn(async move {
             for step in 0..40 {
                 sleep(Duration::from_secs(3)).await;
@@ -144,5 +164,24 @@ mod tests {
         let silent_since = Instant::now();
         assert_eq!(near.read_u8().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert_eq!(silent_since.elapsed().as_secs(), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tunnel_ends_only_a_connection_that_has_never_answered() {
+        for (has_answered, expected) in
+            [(false, io::ErrorKind::ConnectionAborted), (true, io::ErrorKind::TimedOut)]
+        {
+            let (near, mut far) = duplex(1);
+            let bypass = CancellationToken::new();
+            let mut near =
+                StallGuard::new(near, Path::direct("node:1"), Duration::from_secs(4), bypass.clone());
+            if has_answered {
+                far.write_u8(0).await.unwrap();
+                near.read_u8().await.unwrap();
+            }
+
+            bypass.cancel();
+            assert_eq!(near.read_u8().await.unwrap_err().kind(), expected);
+        }
     }
 }
