@@ -1,6 +1,7 @@
 """Shops whose products change, each with a scheduled job that keeps its rows in PostgreSQL."""
 
 import json
+import math
 import random
 import time
 import zlib
@@ -18,6 +19,8 @@ PRODUCTS, PAGE_SIZE = 24, 10
 CHECKS_AT_ONCE = 16
 # Rounds start only in this share of each period. In the remainder, the nodes' resources can be measured at rest.
 BUSY_SHARE = 0.8
+# Seconds from a round's time to its first request. That leaves room for an election, and for a dead node's leases to end.
+MAX_LATENESS = 60
 
 
 class Shops:
@@ -49,11 +52,13 @@ class Shops:
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(self.submit_one, range(len(self.prices)), self.prices))
 
+    def first_minute(self, number: int) -> int:
+        return number % max(1, int(BUSY_SHARE * self.period_minutes))
+
     def submit_one(self, number: int, name: str) -> None:
         rules = {"follow-only": True, "start": self.site.url("/", f"{name}.test"), "rules": [PAGED]}
         flags = ["--rules-text", json.dumps(rules), "--sink", self.database.url, "--copies", 2]
-        minute = number % max(1, int(BUSY_SHARE * self.period_minutes))
-        flags += ["--schedule", f"{minute}-59/{self.period_minutes} * * * *"]
+        flags += ["--schedule", f"{self.first_minute(number)}-59/{self.period_minutes} * * * *"]
         # With this flag, no later round makes up for a change that was lost.
         flags += ["--only-changes"] if number % 3 else []
         flags += ["--keep", 2] if number % 2 else []
@@ -86,6 +91,21 @@ class Shops:
         rows = self.database.rows(f"SELECT id, price FROM items_product WHERE _job = '{name}' ORDER BY id")
         equal((name, [(row["id"], row["price"]) for row in rows]), (name, sorted(products.items())))
         equal((name, prices(json_lines(self.cluster("job", "items", name).stdout))), (name, products))
+
+    def check_starts(self, since: float, until: float) -> None:
+        """Each shop got a request soon after each of its scheduled times in this span."""
+        starts = []
+        for number, name in enumerate(self.prices):
+            minutes = range(self.first_minute(number), 60, self.period_minutes)
+            requests = [at for at, _ in self.site.arrivals[f"{name}.test"]]
+            for due in range(math.ceil(since / 60) * 60, int(until), 60):
+                if due // 60 % 60 in minutes:
+                    lateness = min((at - due for at in requests if at >= due), default=math.inf)
+                    starts.append((lateness, name, time.strftime("%T", time.gmtime(due))))
+        starts.sort()
+        print(f"shops: {len(starts)} rounds started after {starts[len(starts) // 2][0]:.0f} s in the median, and {starts[-1][0]:.0f} s at most")
+        late = [start for start in starts if start[0] > MAX_LATENESS]
+        assert not late, f"{len(late)} rounds were late or left out: {late[-10:]}"
 
     def check_rounds(self, minutes: int) -> None:
         """Each job ran at its submission and then on schedule. Its first round may have made it skip one."""

@@ -4,6 +4,7 @@ DOLOMEDES_SOAK_MINUTES sets the duration. Below 20 minutes, there are fewer jobs
 """
 
 import os
+import time
 from itertools import cycle
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from api.harness import api_flags
 from endurance.callers import DELAY, Caller
 from endurance.chains import Chains
 from endurance.distance import DistantNode
-from endurance.shops import Shops
+from endurance.shops import MAX_LATENESS, Shops
 from endurance.timeline import Timeline
 from endurance.usage import CACHE_MIB, Usage
 from kit import HTTP, Cluster, Node, cpu_seconds, descendants, each_once, free_port
@@ -71,7 +72,7 @@ def test_tables_delays_and_resources_hold(tmp_path: Path) -> None:
     survivors = cluster.nodes[2:4]
     victims, outages = cycle(node for node in cluster.nodes if node not in survivors), cycle(OUTAGE_SECONDS)
     callers, usages = [Caller(node) for node in survivors], [Usage(node) for node in survivors]
-    timeline, cpu_at_start = Timeline(60 * MINUTES), total_cpu_seconds()
+    timeline, cpu_at_start, started_at = Timeline(60 * MINUTES), total_cpu_seconds(), time.time()
 
     def report() -> None:
         cores = (total_cpu_seconds() - cpu_at_start) / timeline.elapsed()
@@ -96,6 +97,7 @@ def test_tables_delays_and_resources_hold(tmp_path: Path) -> None:
         shops.finish,
         shops.check_tables,
         lambda: shops.check_rounds(MINUTES),
+        lambda: shops.check_starts(started_at, started_at + 60 * MINUTES - MAX_LATENESS),
         lambda: check_broad_crawl(cluster, web, database),
         *(it.check_delays for it in [shops.site, web.site, *callers]),
         lambda: cluster("cluster", "health", "--strict"),

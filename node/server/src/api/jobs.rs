@@ -234,7 +234,7 @@ impl JobsApi for JobService {
         let here = |meta, request| async {
             // No record may be written after the job's checkpoints are deleted.
             let _turn = self.0.store.copying.turn.lock().await;
-            let _times_turn = self.0.timetable.turn.lock().await;
+            let _times_turn = self.0.timetable.turn.write().await;
             self.0.jobs.forget_settings(&name);
             let deleted = lifecycle::delete(&self.0.node, meta, request).await;
             // Another loop may have read them again meanwhile.

@@ -16,6 +16,7 @@ use super::{Catalog, FrontierName, JobId, PREFIX};
 pub(crate) struct Listing(Arc<[Listed]>);
 
 /// The queue of a job or of a shard.
+#[derive(Clone)]
 pub(crate) struct Listed {
     pub name: FrontierName,
     pub id: JobId,

@@ -1,8 +1,8 @@
 //! On the leader of group 0: records when jobs start and end, starts the rounds of `--schedule`, and deletes the jobs whose
 //! `--expire-after` is over. Each job has a [`Record`] in the checkpoint `job/NAME/times`.
 
+mod checks;
 mod record;
-mod stalls;
 mod watch;
 
 use std::{
@@ -21,14 +21,18 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
     timer,
 };
-use futures_util::future::join_all;
+use futures_util::{
+    StreamExt as _,
+    future::{join, join_all},
+    stream,
+};
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 use self::{
+    checks::Check,
     record::{Action, Now, Observed, Record},
-    stalls::Stalls,
     watch::RoundWatch,
 };
 use crate::{
@@ -48,6 +52,10 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Clients wait three seconds for the times.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(2);
 const JOB_TIMEOUT: Duration = Duration::from_secs(20);
+/// In each group. The start of a round takes many round trips, and many jobs may be due in the same minute.
+const JOBS_AT_ONCE: usize = 8;
+/// How long a job may be unavailable before the operator is told. No election takes this long.
+const MAX_UNREPORTED: Duration = Duration::from_secs(60);
 
 /// The calls that the timetable makes for a job, as a client would.
 #[tonic::async_trait]
@@ -84,8 +92,8 @@ impl Default for Notices {
 pub(crate) struct Timetable {
     jobs: Arc<Catalog>,
     supervisor: Arc<Supervisor>,
-    /// Held while a record is written, and while a job is deleted.
-    pub turn: tokio::sync::Mutex<()>,
+    /// Shared while records are written, and exclusive while a job is deleted.
+    pub turn: tokio::sync::RwLock<()>,
     /// What the leader remembers. All of it can be rebuilt.
     memory: Mutex<Memory>,
 }
@@ -96,7 +104,8 @@ struct Memory {
     problems: BTreeMap<JobId, v1::Problem>,
     watches: BTreeMap<JobId, RoundWatch>,
     passes: BTreeMap<u32, Pass>,
-    stalls: Stalls,
+    checks: BTreeMap<JobId, Check>,
+    unavailable_since: BTreeMap<JobId, Instant>,
 }
 
 /// The last look at all jobs of a group, and how long it holds.
@@ -136,14 +145,23 @@ impl Timetable {
     pub(crate) async fn run(self: Arc<Self>, actions: impl Actions) {
         let Catalog { node, stopping, .. } = &*self.jobs;
         let Ok(meta) = self.meta() else { return };
-        while stopping.run_until_cancelled(timer::next_tick(INTERVAL)).await.is_some() {
-            if meta.watch().borrow().leads && node.cluster_version() >= SINCE {
-                let passes = node.queue_groups().map(|group| self.pass(group, &actions));
-                stopping.run_until_cancelled(join_all(passes)).await;
-            } else {
-                *self.memory() = Memory::default();
+        let passes = async {
+            loop {
+                timer::next_tick(INTERVAL).await;
+                if meta.watch().borrow().leads && node.cluster_version() >= SINCE {
+                    join_all(node.queue_groups().map(|group| self.pass(group, &actions))).await;
+                } else {
+                    *self.memory() = Memory::default();
+                }
             }
-        }
+        };
+        let checks = async {
+            loop {
+                timer::next_tick(INTERVAL).await;
+                self.check_results(&actions).await;
+            }
+        };
+        stopping.run_until_cancelled(join(passes, checks)).await;
     }
 
     fn meta(&self) -> Result<Group, Status> {
@@ -178,41 +196,44 @@ impl Timetable {
             return;
         }
 
-        let mut quiet = MAX_QUIET;
-        for job in self.plan_pass(group, &listing) {
-            let turn = timeout(self.jobs.node.extend(JOB_TIMEOUT), self.follow(job, actions)).await;
-            match turn.unwrap_or_else(|_| Err(Status::unavailable("the cluster does not answer in time"))) {
-                Ok(wait) => quiet = quiet.min(wait),
-                Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {
-                    let has_lasted = self.memory().stalls.add(job.id, Instant::now());
-                    if has_lasted {
-                        self.report(&job.name, job.id, Some(status.message().to_owned()));
-                    }
-                    return;
-                }
-                Err(status) => {
-                    self.report(&job.name, job.id, Some(status.message().to_owned()));
-                    quiet = quiet.min(RETRY_DELAY);
-                }
-            }
-            self.memory().stalls.remove(job.id);
-        }
+        self.forget_deleted(group, &listing);
+        let turns = Vec::from_iter(listing.jobs().map(|job| self.take_turn(job, actions)));
+        let waits: Vec<Duration> = stream::iter(turns).buffer_unordered(JOBS_AT_ONCE).collect().await;
+        let quiet = waits.into_iter().fold(MAX_QUIET, Duration::min);
         self.memory().passes.insert(group, Pass { listing, settings_updates, until: started + quiet });
     }
 
-    /// Forgets the group's deleted jobs, and returns the others in the order of their turns.
-    fn plan_pass<'a>(&self, group: u32, listing: &'a Listing) -> Vec<&'a Listed> {
+    fn forget_deleted(&self, group: u32, listing: &Listing) {
         let listed: BTreeSet<u64> = listing.iter().map(|it| it.info.id).collect();
         let exists = |(of, queue): &JobId| *of != group || listed.contains(queue);
         let mut memory = self.memory();
         memory.records.retain(|job, _| exists(job));
         memory.problems.retain(|job, _| exists(job));
         memory.watches.retain(|job, _| exists(job));
-        memory.stalls.retain(exists);
+        memory.checks.retain(|job, _| exists(job));
+        memory.unavailable_since.retain(|job, _| exists(job));
+    }
 
-        let mut jobs = Vec::from_iter(listing.jobs());
-        jobs.sort_by_key(|job| memory.stalls.rank(job.id));
-        jobs
+    /// Follows a job and reports its failures. Returns when to look at it again.
+    async fn take_turn(&self, job: &Listed, actions: &dyn Actions) -> Duration {
+        let turn = timeout(self.jobs.node.extend(JOB_TIMEOUT), self.follow(job, actions)).await;
+        let wait =
+            match turn.unwrap_or_else(|_| Err(Status::unavailable("the cluster does not answer in time"))) {
+                Ok(wait) => wait,
+                Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {
+                    let since = *self.memory().unavailable_since.entry(job.id).or_insert_with(Instant::now);
+                    if since.elapsed() >= MAX_UNREPORTED {
+                        self.report(&job.name, job.id, Some(status.message().to_owned()));
+                    }
+                    return Duration::ZERO;
+                }
+                Err(status) => {
+                    self.report(&job.name, job.id, Some(status.message().to_owned()));
+                    RETRY_DELAY
+                }
+            };
+        self.memory().unavailable_since.remove(&job.id);
+        wait
     }
 
     /// Does what is due for a job, and returns how long nothing else is.
@@ -226,7 +247,7 @@ impl Timetable {
             current = self.update(name).await?;
         }
         let Some(Current { job, settings, record }) = current else { return Ok(Duration::MAX) };
-        self.watch(listed, job, &settings, record.is_late(&job), actions).await;
+        self.watch(listed, job, &settings, record.is_late(&job));
         let notices = if settings.notifies { actions.notify(name).await? } else { Notices::default() };
         let now = self.now()?;
         match record.action(&job, now) {
@@ -247,38 +268,15 @@ impl Timetable {
         Ok(if notices.are_pending { RETRY_DELAY } else { Duration::from_millis(record.quiet_ms(now)) })
     }
 
-    /// Keeps the job's gauges up to date. A check that fails is repeated later, and holds up no round.
-    async fn watch(
-        &self,
-        listed: &Listed,
-        job: Observed,
-        settings: &Settings,
-        is_late: bool,
-        actions: &dyn Actions,
-    ) {
+    /// Keeps the job's gauges up to date, and has its results checked when that is due.
+    fn watch(&self, listed: &Listed, job: Observed, settings: &Settings, is_late: bool) {
         let (now, is_continuous) = (Instant::now(), settings.every_ms.is_some());
-        let is_due = {
-            let mut memory = self.memory();
-            let watch =
-                memory.watches.entry(listed.id).or_insert_with(|| RoundWatch::new(&listed.name, job, now));
-            watch.is_late = is_late;
-            watch.observe(job, settings.cron.is_some(), is_continuous, now)
-        };
-        if !is_due {
-            return;
-        }
-
-        let check = async {
-            let store = &self.supervisor.store;
-            if is_continuous && store.audit(&listed.name).await?.to_repair(true).is_some() {
-                actions.repair(&listed.name).await?;
-            }
-            shortfalls::of_job(store, &listed.info).await
-        };
-        if let Ok(Ok(verdict)) = timeout(self.jobs.node.extend(JOB_TIMEOUT / 2), check).await
-            && let Some(watch) = self.memory().watches.get_mut(&listed.id)
-        {
-            watch.is_incomplete = Some(!verdict.shortfalls.is_empty());
+        let mut memory = self.memory();
+        let watch =
+            memory.watches.entry(listed.id).or_insert_with(|| RoundWatch::new(&listed.name, job, now));
+        watch.is_late = is_late;
+        if watch.observe(job, settings.cron.is_some(), is_continuous, now) {
+            memory.checks.insert(listed.id, Check { listed: listed.clone(), is_continuous });
         }
     }
 
@@ -355,7 +353,7 @@ impl Timetable {
         let old = stored.and_then(|stored| Record::decode(stored.value).ok()).unwrap_or_default();
         let record = old.advanced(&job, &settings, self.now()?);
         if record != old {
-            let _turn = self.turn.lock().await;
+            let _turn = self.turn.read().await;
             // A deleted job must leave no checkpoint.
             if deletions != self.jobs.settings_updates()
                 && self.jobs.read_settings(name, id).await.map_err(failed)?.is_none()
