@@ -112,10 +112,10 @@ impl RocksEngine {
         })?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
+        // `memtable_insert_hint_per_batch` would suit sorted rows, but it loses rows of a batch that also deletes a range:
+        // RocksDB 11.8 uses one hint for the two skip lists that hold them.
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
-        // The state machine sorts its rows, so each is inserted near the previous one.
-        unlogged.set_memtable_insert_hint_per_batch(true);
         Ok(Self {
             db,
             dir,

@@ -1,6 +1,6 @@
 //! Writes that bypass the write-ahead log survive a crash whole and in order, and always behind a checkpoint.
 
-use std::{fs, ops::ControlFlow, path::Path};
+use std::{fs, ops::ControlFlow, path::Path, thread};
 
 use dolomedes_storage::{
     engine::{Batch, Durability, Engine, Family, Reader},
@@ -89,4 +89,38 @@ fn on_disk() {
     engine.stop_compacting();
     drop(engine);
     assert_eq!(count(&RocksEngine::open(db, small()).unwrap(), Family::State), 1_020, "closing flushes");
+}
+
+/// A node's groups apply their entries at the same time, and RocksDB inserts such batches into its memtable side by side.
+#[test]
+fn simultaneous_batches_with_range_deletions_keep_their_rows() {
+    const WRITERS: u8 = 6;
+    const BATCHES: u16 = 3_000;
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open_with_unlogged_writes(dir.path().to_owned(), small()).unwrap();
+    let key = |writer: u8, batch: u16, row: u8| [&[writer][..], &batch.to_be_bytes(), &[row]].concat();
+
+    let write = |writer| {
+        for number in 0..BATCHES {
+            let mut batch = Batch::new();
+            batch.delete_range(Family::State, key(writer, number, 0), key(writer, number, 1));
+            for row in 1..4 {
+                batch.put(Family::State, key(writer, number, row), [row]);
+            }
+            engine.write_unlogged(batch).unwrap();
+        }
+    };
+    thread::scope(|scope| {
+        for writer in 0..WRITERS {
+            scope.spawn(move || write(writer));
+        }
+    });
+
+    let mut rows = 0;
+    let mut visit = |_: &[u8], _: &[u8]| {
+        rows += 1;
+        ControlFlow::Continue(())
+    };
+    engine.scan(Family::State, b"", &[WRITERS], &mut visit).unwrap();
+    assert_eq!(rows, 3 * usize::from(WRITERS) * usize::from(BATCHES));
 }
