@@ -2,10 +2,14 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use dolomedes_netproto::peer::monitor;
+use dolomedes_raft::cluster::VersionError;
 
 use super::Supervisor;
 use crate::jobs::Settings;
@@ -17,6 +21,7 @@ const MAX_RESERVE: u64 = 1 << 30;
 #[derive(Default)]
 pub(super) struct Fitness {
     zone: OnceLock<Arc<str>>,
+    knows_cluster_version: AtomicBool,
     disk_shortage: Mutex<Option<String>>,
 }
 
@@ -44,6 +49,17 @@ impl Supervisor {
         let Some(zone) = zone else { return false };
         self.fitness.zone.get_or_init(|| zone.into());
         true
+    }
+
+    /// Returns whether the cluster version is known. A new node assumes the first, in which no worker waits for a route.
+    pub(super) async fn read_cluster_version(&self) -> bool {
+        if self.fitness.knows_cluster_version.load(Relaxed) {
+            return true;
+        }
+        let answer = self.node.require_version(monitor::SINCE, "tunnels").await;
+        let is_known = !matches!(answer, Err(VersionError::Unavailable { .. }));
+        self.fitness.knows_cluster_version.fetch_or(is_known, Relaxed);
+        is_known
     }
 
     pub(super) fn disk_shortage(&self) -> MutexGuard<'_, Option<String>> {

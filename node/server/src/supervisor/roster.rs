@@ -32,7 +32,7 @@ impl Supervisor {
     /// Takes in a listing of `group`.
     pub(super) async fn admit(&self, group: u32, listing: &Listing) {
         self.note_due_times(group, listing);
-        if self.read_zone().await {
+        if self.read_zone().await && self.read_cluster_version().await {
             self.read_settings(listing).await;
         }
         admission::admit(self.roster().values_mut(), MAX_RUNNING, Instant::now());
