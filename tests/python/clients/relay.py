@@ -26,17 +26,17 @@ class Network:
     def accept(self, listener, port):
         with suppress(OSError):
             while True:
-                near, (_, source) = listener.accept()
+                near, source = listener.accept()
                 threading.Thread(target=self.relay, args=(near, source, port), daemon=True).start()
 
     def relay(self, near, source, port):
-        ports, senders = (source, near.getsockname()[1]), {}
+        ends, senders = (source, near.getsockname()), {}
 
         def is_cut():
             if not self.isolated:
                 return False
             if not senders:
-                senders.update({node: node.has_connection(*ports) for node in self.nodes.values()})
+                senders.update({node: node.has_connection(*ends) for node in self.nodes.values()})
             return senders[self.isolated] or self.nodes[port] is self.isolated and any(senders.values())
 
         def copy(origin, target):

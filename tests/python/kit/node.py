@@ -11,6 +11,7 @@ from .child import Child, binary
 from .http_api import HttpApi
 from .resources import temporary_directory
 from .routes import Request
+from .sockets import Address, inode_of
 
 HTTP = "--http-listen=127.0.0.1:0"  # The flag that gives a node the HTTP API and metrics.
 
@@ -80,15 +81,15 @@ class Node(Child, HttpApi):
 
     def has_sent(self, request: Request) -> bool:
         """Whether a request that awaits its response is this node's, so that a site can treat the nodes differently."""
-        return self.has_connection(*request.ports)
+        return self.has_connection(*request.ends)
 
-    def has_connection(self, client: int, server: int) -> bool:
-        """Whether it has opened the connection between these ports."""
-        row = re.search(rf":{client:04X} \w+:{server:04X} 01(?: +\S+){{5}} +(\d+)", Path("/proc/net/tcp").read_text())
+    def has_connection(self, client: Address, server: Address) -> bool:
+        """Whether it has opened the connection between these ends."""
+        inode = inode_of(client, server)
         with suppress(OSError):
             for descriptor in Path(f"/proc/{self.process.pid}/fd").iterdir():
                 with suppress(OSError):
-                    if row and os.readlink(descriptor) == f"socket:[{row[1]}]":
+                    if os.readlink(descriptor) == f"socket:[{inode}]":
                         return True
         return False
 

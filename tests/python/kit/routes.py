@@ -8,6 +8,7 @@ from email.message import Message
 
 from .checks import wait_for
 from .resources import cleanup
+from .sockets import Address
 
 CORS = {"Access-Control-Allow-Origin": "*"}
 
@@ -21,7 +22,7 @@ class Request:
     headers: Message
     body: bytes
     time: float  # From `time.monotonic`.
-    ports: tuple[int, int] = (0, 0)  # The client's and the server's.
+    ends: tuple[Address, Address] = (("", 0), ("", 0))  # The client's and the server's.
 
 
 @dataclass(frozen=True)

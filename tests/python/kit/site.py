@@ -25,8 +25,8 @@ class Handler(BaseHTTPRequestHandler):
         target = urlsplit(self.path)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         url = self.path if target.scheme else f"http://{self.headers['Host']}{self.path}"
-        ports = self.client_address[1], self.server.port
-        request = Request(self.command, url, target.path, target.query, self.headers, body, time.monotonic(), ports)
+        ends = self.client_address, self.connection.getsockname()
+        request = Request(self.command, url, target.path, target.query, self.headers, body, time.monotonic(), ends)
         self.server.log.append(request)
 
         route = self.server.routes.get(request.path, self.server.default)
