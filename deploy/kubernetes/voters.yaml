@@ -58,7 +58,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: node
-          image: dolomedes:0.1.3
+          image: dolomedes:0.1.4
           # Only the first pod bootstraps, and only until a join token exists, so a lost volume cannot start a second cluster.
           command:
             - sh

@@ -23,7 +23,7 @@ spec:
         seccompProfile: {type: Unconfined}
       containers:
         - name: node
-          image: dolomedes:0.1.3
+          image: dolomedes:0.1.4
           args:
             - node
             - --worker

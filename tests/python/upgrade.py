@@ -1,4 +1,4 @@
-"""Data written by the releases of cluster versions 4 and 5 opens and continues. `tests/fixtures/make.py` says what it holds.
+"""Data written by the releases of cluster versions 4 to 6 opens and continues. `tests/fixtures/make.py` says what it holds.
 
 The tests of earlier releases are in `tests/tests/suite/upgrade.rs`.
 """
@@ -8,9 +8,11 @@ import json
 import subprocess
 import sys
 from collections import Counter
+from itertools import chain
 from pathlib import Path
 from types import SimpleNamespace
 
+import fixture_spellings
 import pyarrow.parquet
 import pytest
 from fixture_shop import FIRST_EDITION, SECOND_EDITION, URL, open_shop
@@ -40,7 +42,7 @@ def shop():
         yield shop
 
 
-@pytest.fixture(params=[4, 5])
+@pytest.fixture(params=[6, 4, 5])
 def version(request):
     return request.param
 
@@ -158,8 +160,9 @@ def test_a_snapshot_restores_its_results_and_fetches_nothing_again(shop, version
         assert_pruned_job_continues(cluster, shop)
 
 
-def test_a_download_is_updated_and_keeps_the_users_files(shop):
-    unpack(5, "download.tar.gz")
+@pytest.mark.parametrize("version", [6, 5])
+def test_a_download_is_updated_and_keeps_the_users_files(shop, version):
+    unpack(version, "download.tar.gz")
     Path("copy/p/g.html").write_text("Edited")
     dolomedes("download", URL, *shop.flags(), "--out", "copy", "--strict").finish()
     assert ("/p/a", 304) in shop.visits
@@ -167,3 +170,17 @@ def test_a_download_is_updated_and_keeps_the_users_files(shop):
     assert pages.pop("g") == "Edited"
     assert pages.keys() == SECOND_EDITION.keys()
     assert all(f"<b>{price}</b>" in pages[sku] for sku, price in SECOND_EDITION.items())
+
+
+def test_urls_and_rules_keep_their_meaning():
+    unpack(6, "spellings.tar.gz")
+
+    def tables():
+        items = [json_lines(dolomedes("items", "--rule", rule, "out").finish().stdout) for rule in ("link", "page")]
+        return {page["url"] for page in lines("out/pages.jsonl")}, {item["id"]: item["data"] for item in chain(*items)}
+
+    before, site = tables(), fixture_spellings.site()
+    dolomedes(*fixture_spellings.command(site)).finish()
+    assert sorted(request.path for request in site.log) == sorted(fixture_spellings.FOUND + fixture_spellings.OTHERS)
+    assert tables() == before
+    assert dolomedes("changes", "--json", "out").finish().stdout == ""

@@ -49,7 +49,7 @@ fn add_types(
 #[test]
 fn the_published_proto_only_grows() {
     let current = surface(DESCRIPTORS);
-    for version in [1, 2, 3, 4] {
+    for version in 1..=6 {
         let released = surface(&fs::read(crate::upgrade::fixture(version, "api.binpb")).unwrap());
         assert!(released.iter().any(|line| line.contains("dolomedes.v1.Cluster/Status")), "{released:#?}");
         let broken: Vec<_> = released.difference(&current).collect();
