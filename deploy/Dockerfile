@@ -1,5 +1,5 @@
-# From the repository's root: docker build -f deploy/Dockerfile -t dolomedes:0.1.3 .
-FROM rust:1.95-bookworm AS build
+# From the repository's root: docker build -f deploy/Dockerfile -t dolomedes:0.1.4 .
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN node/cargo build --profile lto --locked --bin dolomedes \

@@ -108,8 +108,7 @@ pub(super) fn simulate(args: &SimArgs, out: &mut impl std::io::Write) -> std::io
             if let Some(violation) = &run.violation {
                 drop(progress);
                 writeln!(out, "seed {seed} broke promise {violation}")?;
-                let kind_name =
-                    kind.to_possible_value().map(|kind| kind.get_name().to_owned()).unwrap_or_default();
+                let kind_name = kind.to_possible_value().map_or_default(|kind| kind.get_name().to_owned());
                 let mut again =
                     format!("dolomedes-chaos sim --only {kind_name} --seed {seed} --seeds 1 --verbose");
                 if args.faults.is_none() && !args.no_shrink && run.faults > 0 {

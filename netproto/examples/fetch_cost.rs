@@ -47,7 +47,7 @@ async fn measure(url: &str, fetches: usize, concurrency: usize) -> Result<(), Fa
             let (fetcher, url, left) = (fetcher.clone(), url.clone(), Arc::clone(&left));
             tokio::spawn(async move {
                 let mut bytes = 0;
-                while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok() {
+                while left.try_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1)).is_ok() {
                     bytes += fetcher.fetch(Request::get(url.clone())).await?.decoded_bytes;
                 }
                 Ok::<u64, Failure>(bytes)

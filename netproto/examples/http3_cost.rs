@@ -17,6 +17,7 @@ use dolomedes_netproto::fetch::{
 };
 use futures_util::future::try_join_all;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -133,7 +134,10 @@ async fn fetch_bare(mut sender: Sender, url: Url) -> Result<usize> {
 async fn connect(address: SocketAddr, certificate: CertificateDer<'static>) -> Result<Sender> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate)?;
-    let mut tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut tls = rustls::ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     tls.alpn_protocols = vec![b"h3".to_vec()];
     let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
     // As large a buffer as the fetcher's, so that neither client loses packets.
@@ -147,7 +151,8 @@ async fn connect(address: SocketAddr, certificate: CertificateDer<'static>) -> R
 }
 
 async fn serve(pem: &[u8], page: Bytes) -> Result<()> {
-    let mut tls = rustls::ServerConfig::builder()
+    let mut tls = rustls::ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![CertificateDer::from_pem_slice(pem)?], PrivateKeyDer::from_pem_slice(pem)?)?;
     tls.alpn_protocols = vec![b"h3".to_vec()];

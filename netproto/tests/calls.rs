@@ -127,8 +127,7 @@ async fn a_frozen_member_is_left_again_while_an_election_goes_on() {
 async fn a_rejected_call_is_not_retried() {
     for code in [Code::Internal, Code::NotFound, Code::PermissionDenied, Code::InvalidArgument] {
         let answer = call(End::Said(code)).await;
-        assert!(
-            matches!(&answer, Err(ClientError::Refused(status)) if status.code() == code),
+        std::assert_matches!(&answer, Err(ClientError::Refused(status)) if status.code() == code,
             "{code:?}: {answer:?}"
         );
     }

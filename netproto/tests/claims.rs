@@ -30,11 +30,11 @@ async fn a_claim_is_not_repeated_once_it_may_have_been_granted() {
         }
     });
     let answer = client(address.clone()).claim(claim()).await;
-    assert!(matches!(answer, Err(ClientError::Unknown(_))), "{answer:?}");
+    std::assert_matches!(answer, Err(ClientError::Unknown(_)), "{answer:?}");
     assert_eq!(connections.load(Ordering::Relaxed), 1);
     server.abort();
     let _ = server.await;
     // If the connection is refused, no lease can have been granted.
     let answer = client(address).claim(claim()).await;
-    assert!(matches!(answer, Err(ClientError::NoAnswer { .. })), "{answer:?}");
+    std::assert_matches!(answer, Err(ClientError::NoAnswer { .. }), "{answer:?}");
 }

@@ -70,8 +70,12 @@ async fn a_client_certificate_is_presented_over_both_transports() {
     let (mut authority, (certificate, key)) = (Authority::new(&[]), client());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.der().clone()).unwrap();
-    authority.config = rustls::ServerConfig::builder()
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.into()).build().unwrap())
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
+    authority.config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_client_cert_verifier(verifier.build().unwrap())
         .with_cert_resolver(Arc::clone(&authority.config.cert_resolver));
     let tcp = web(Some(&authority), |_| page("tcp")).await.addr.port();
     let udp = Quic::start(&authority, |_| vec![ok()]).port;

@@ -241,12 +241,12 @@ async fn e20_bombs_end_at_the_caps() {
     let zeros = vec![0; 64 << 20];
     for (name, encoded) in [("gzip", gzip(&zeros)), ("deflate", zlib(&zeros)), ("zstd", zstd(&zeros))] {
         let fetched = fetch(name, &encoded).await;
-        assert!(matches!(fetched.truncated, Some(Cut::Ratio | Cut::DecodedSize)), "{name}");
+        std::assert_matches!(fetched.truncated, Some(Cut::Ratio | Cut::DecodedSize), "{name}");
         assert!(fetched.body.len() <= 16 << 20);
     }
     // The caps hold over all layers: the inner stream is the bomb, or the outer one is.
     let fetched = fetch("gzip, gzip", &gzip(&gzip(&zeros))).await;
-    assert!(matches!(fetched.truncated, Some(Cut::Ratio | Cut::DecodedSize)));
+    std::assert_matches!(fetched.truncated, Some(Cut::Ratio | Cut::DecodedSize));
     let mut long_name = b"\x1f\x8b\x08\x08\0\0\0\0\0\xff".to_vec();
     long_name.extend(vec![b'a'; 64 << 20]);
     let fetched = fetch("gzip, gzip", &gzip(&long_name)).await;

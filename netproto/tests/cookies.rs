@@ -16,7 +16,7 @@ fn set(jar: &CookieJar, partition: u64, from: &str, cookies: &[&str]) -> bool {
 }
 
 fn sent(jar: &CookieJar, partition: u64, to: &str) -> String {
-    jar.header(partition, &url(to)).map(|v| v.to_str().unwrap().to_owned()).unwrap_or_default()
+    jar.header(partition, &url(to)).map_or_default(|v| v.to_str().unwrap().to_owned())
 }
 
 #[test]

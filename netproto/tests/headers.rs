@@ -38,6 +38,7 @@ fn e16_redirect_targets() {
         ("http://bücher.test/".as_bytes(), "http://xn--bcher-kva.test/"),
         (b"/\xfc", "http://a.test/%FC"),
         (b"/\xc3\xa9\xe9?q=\xe9\xc2\x85", "http://a.test/%C3%A9%E9?q=%E9%C2%85"),
+        (b"/a^b%5E", "http://a.test/a^b%5E"),
         (b"/a b", "http://a.test/a%20b"),
         (b"http://b.test:0080/", "http://b.test/"),
     ] {
@@ -58,8 +59,8 @@ fn e16_invalid_redirect_targets() {
     assert_eq!(location(&base, StatusCode::FOUND, &HeaderMap::new()), Err(RedirectError::Missing));
     assert_eq!(target("http://a.test/", 302, b""), Err(RedirectError::Empty));
     assert_eq!(target("http://a.test/", 302, b"  "), Err(RedirectError::Empty));
-    assert!(matches!(target("http://a.test/", 302, b"http://[bad"), Err(RedirectError::Invalid { .. })));
-    assert!(matches!(target("http://a.test/", 302, b"http://a b/"), Err(RedirectError::Invalid { .. })));
+    std::assert_matches!(target("http://a.test/", 302, b"http://[bad"), Err(RedirectError::Invalid { .. }));
+    std::assert_matches!(target("http://a.test/", 302, b"http://a b/"), Err(RedirectError::Invalid { .. }));
     for scheme in ["file", "data", "javascript", "ftp", "mailto"] {
         let value = format!("{scheme}:///x");
         let expected = Err(RedirectError::Scheme(scheme.to_owned()));

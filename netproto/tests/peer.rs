@@ -75,7 +75,7 @@ async fn a_frame_over_the_limit_is_not_sent() {
     let (_, _, mut far) = node.accepted().await;
     near.sender.send(over).await.unwrap();
     let broken = next(&mut far).await;
-    assert!(matches!(broken, Some(Err(PeerError::Lost { .. }))), "{broken:?}");
+    std::assert_matches!(broken, Some(Err(PeerError::Lost { .. })), "{broken:?}");
     assert_eq!(next(&mut far).await, None);
     assert!(refusal(next(&mut near).await.unwrap()).contains("over the limit"));
     assert_eq!(next(&mut near).await, None);
@@ -253,7 +253,7 @@ async fn a_foreign_server_is_distinguished_from_a_node_that_is_down() {
     let canned = crate::support::canned(crate::support::response("", b"hello")).await;
     let client = client_to(canned.addr);
     let error = ask(&client, 2, "x").await.unwrap_err();
-    assert!(matches!(error, PeerError::Lost { .. } | PeerError::Unreachable { .. }), "{error}");
+    std::assert_matches!(error, PeerError::Lost { .. } | PeerError::Unreachable { .. }, "{error}");
 
     let address = {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -282,9 +282,9 @@ async fn a_peer_that_dies_ends_calls_and_streams_as_lost() {
     soon("the call has started", begun.notified()).await;
     node.kill().await;
     let error = hanging.await.unwrap();
-    assert!(matches!(error, Err(PeerError::Lost { node: 2, .. })), "{error:?}");
+    std::assert_matches!(error, Err(PeerError::Lost { node: 2, .. }), "{error:?}");
     let error = next(&mut near).await;
-    assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
+    std::assert_matches!(error, Some(Err(PeerError::Lost { node: 2, .. })), "{error:?}");
     assert_eq!(next(&mut near).await, None);
     soon("the sender is closed", near.sender.closed()).await;
 }
@@ -298,11 +298,11 @@ async fn an_opener_that_dies_ends_the_stream_as_lost() {
     // Closes its connections abruptly.
     client.forget(2);
     let error = next(&mut far).await;
-    assert!(matches!(error, Some(Err(PeerError::Lost { node: 1, .. }))), "{error:?}");
+    std::assert_matches!(error, Some(Err(PeerError::Lost { node: 1, .. })), "{error:?}");
     assert_eq!(next(&mut far).await, None);
     soon("the sender is closed", far.sender.closed()).await;
     let error = next(&mut near).await;
-    assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
+    std::assert_matches!(error, Some(Err(PeerError::Lost { node: 2, .. })), "{error:?}");
 }
 
 #[tokio::test]
@@ -315,9 +315,9 @@ async fn a_call_to_a_silent_peer_is_lost_at_its_deadline() {
     let client = client_to(silent.addr);
     let call = client.call(2, Lane::Control, Bytes::from_static(b"x"), Duration::from_millis(300));
     let error = soon("the deadline", call).await;
-    assert!(matches!(error, Err(PeerError::Lost { node: 2, .. })), "{error:?}");
+    std::assert_matches!(error, Err(PeerError::Lost { node: 2, .. }), "{error:?}");
     let error = soon("a stream is not opened", client.open(2, Bytes::new())).await;
-    assert!(matches!(error, Err(PeerError::Lost { node: 2, .. })), "{error:?}");
+    std::assert_matches!(error, Err(PeerError::Lost { node: 2, .. }), "{error:?}");
 }
 
 #[tokio::test]
@@ -329,10 +329,10 @@ async fn a_peer_that_falls_silent_is_noticed_on_an_open_stream_by_both() {
     let (_, _, mut far) = node.accepted().await;
     state.store(Fault::Cut as u8, Ordering::SeqCst);
     let error = next(&mut near).await;
-    assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
+    std::assert_matches!(error, Some(Err(PeerError::Lost { node: 2, .. })), "{error:?}");
     // A server is more patient than a caller.
     let error = tokio::time::timeout(LONG_DEADLINE, far.frames.recv()).await.unwrap();
-    assert!(matches!(error, Some(Err(PeerError::Lost { node: 1, .. }))), "{error:?}");
+    std::assert_matches!(error, Some(Err(PeerError::Lost { node: 1, .. })), "{error:?}");
 }
 
 #[tokio::test]
@@ -344,10 +344,10 @@ async fn a_call_to_a_closed_port_fails_at_once() {
     // The second call and the stream fall within the backoff.
     for _ in 0..2 {
         let error = ask(&client, 2, "x").await;
-        assert!(matches!(error, Err(PeerError::Unreachable { node: 2, .. })), "{error:?}");
+        std::assert_matches!(error, Err(PeerError::Unreachable { node: 2, .. }), "{error:?}");
     }
     let error = open(&client, 2, "x").await.map(drop);
-    assert!(matches!(error, Err(PeerError::Unreachable { node: 2, .. })), "{error:?}");
+    std::assert_matches!(error, Err(PeerError::Unreachable { node: 2, .. }), "{error:?}");
     let error = ask(&client, 3, "x").await.unwrap_err();
     assert!(error.to_string().contains("address is not known"), "{error}");
 }
@@ -416,7 +416,7 @@ async fn streams_to_one_peer_are_bounded() {
         held.push(open(&client, 2, "x").await.unwrap());
     }
     let error = open(&client, 2, "x").await.map(drop);
-    assert!(matches!(error, Err(PeerError::Unreachable { .. })), "{error:?}");
+    std::assert_matches!(error, Err(PeerError::Unreachable { .. }), "{error:?}");
     held.pop();
     soon("room for another", async {
         while open(&client, 2, "x").await.is_err() {
@@ -435,7 +435,7 @@ async fn the_snapshot_lane_keeps_to_its_rate_and_holds_up_no_other() {
     soon("the first chunk", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await.unwrap();
     // The next would have to wait for a thousand seconds.
     let error = soon("a second piece", client.call(2, Lane::Snapshot, piece(), LONG_DEADLINE)).await;
-    assert!(matches!(&error, Err(PeerError::Unreachable { .. })), "{error:?}");
+    std::assert_matches!(&error, Err(PeerError::Unreachable { .. }), "{error:?}");
     assert!(error.unwrap_err().to_string().contains("rate-limited"));
     assert_eq!(ask(&client, 2, "x").await.unwrap(), "x");
 }
@@ -461,8 +461,7 @@ async fn garbled_payloads_are_noticed_in_either_direction() {
     for garbles in [Fault::GarblesRequests, Fault::GarblesAnswers] {
         state.store(garbles as u8, Ordering::SeqCst);
         let error = soon("a call", client.call(2, Lane::Control, marked.clone(), LONG_DEADLINE)).await;
-        assert!(
-            matches!(&error, Err(PeerError::Lost { detail, .. }) if detail.contains("damaged")),
+        std::assert_matches!(&error, Err(PeerError::Lost { detail, .. }) if detail.contains("damaged"),
             "{error:?}"
         );
 
@@ -474,8 +473,7 @@ async fn garbled_payloads_are_noticed_in_either_direction() {
         };
         sender.send(marked.clone()).await.unwrap();
         let error = next(receiver).await;
-        assert!(
-            matches!(&error, Some(Err(PeerError::Lost { detail, .. })) if detail.contains("damaged")),
+        std::assert_matches!(&error, Some(Err(PeerError::Lost { detail, .. })) if detail.contains("damaged"),
             "{error:?}"
         );
         assert_eq!(next(receiver).await, None);
@@ -558,7 +556,7 @@ async fn nodes_of_one_cluster_reach_each_other_over_mutual_tls() {
     assert_eq!(next(&mut near).await.unwrap().unwrap().len(), 1 << 20);
     node.kill().await;
     let error = next(&mut near).await;
-    assert!(matches!(error, Some(Err(PeerError::Lost { node: 2, .. }))), "{error:?}");
+    std::assert_matches!(error, Some(Err(PeerError::Lost { node: 2, .. })), "{error:?}");
 }
 
 #[tokio::test]

@@ -113,7 +113,7 @@ pub(crate) async fn read_head(stream: &mut TcpStream) -> Option<String> {
         let byte = stream.read_u8().await.ok()?;
         head.push(byte);
     }
-    Some(String::from_utf8_lossy(&head).into_owned())
+    Some(String::from_utf8_lossy_owned(head))
 }
 
 /// Answers each connection's first request with these bytes and closes.

@@ -82,7 +82,7 @@ async fn a_token_reaches_only_the_successors_that_its_ca_has_endorsed() {
     let rotated = serving(&third, &[&newer, &older]).await;
     for ca in [&first, &second, &third] {
         let answer = ask(&rotated, token(ca, TokenKind::Access)).await;
-        assert!(matches!(answer, Err(ClientError::Refused(_))), "{answer:?}");
+        std::assert_matches!(answer, Err(ClientError::Refused(_)), "{answer:?}");
     }
     let gap = serving(&third, &[&newer]).await;
     distrusted(ask(&gap, token(&first, TokenKind::Access)).await, "not valid");

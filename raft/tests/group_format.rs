@@ -23,7 +23,7 @@ fn membership() -> impl Strategy<Value = Membership> {
     })
 }
 
-fn payload() -> impl Strategy<Value = EntryPayload<Proposal, u64, EmptyNode>> {
+fn payload() -> impl Strategy<Value = EntryPayload<Proposal, Membership>> {
     prop_oneof![
         Just(EntryPayload::Blank),
         vec(any::<u8>(), 0..40).prop_map(|bytes| EntryPayload::Normal(Proposal(bytes.into()))),

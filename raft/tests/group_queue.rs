@@ -71,7 +71,7 @@ async fn commands_beyond_the_limits_are_refused() {
     let (dir, disk) = (TempDir::new().unwrap(), SlowDisk::new());
     let group = open(disk.clone(), dir.path(), GroupOptions::default()).await;
     let refused = group.submit(count("n", MAX_COMMAND_BYTES)).await.unwrap_err();
-    assert!(matches!(refused, SubmitError::TooLarge { bytes } if bytes > MAX_COMMAND_BYTES));
+    std::assert_matches!(refused, SubmitError::TooLarge { bytes } if bytes > MAX_COMMAND_BYTES);
 
     disk.hold(true);
     let mut taken = Vec::new();
@@ -125,10 +125,10 @@ async fn a_disk_that_fails_ends_the_group() {
             }
             assert!(acknowledged < 100);
         };
-        assert!(matches!(error, SubmitError::Unknown | SubmitError::Closed), "{error}");
+        std::assert_matches!(error, SubmitError::Unknown | SubmitError::Closed, "{error}");
         assert!(group.failed().await.contains("the raft group has failed"));
         let later = group.submit(Command::Tick).await;
-        assert!(matches!(later, Err(SubmitError::Unknown | SubmitError::Closed)), "{later:?}");
+        std::assert_matches!(later, Err(SubmitError::Unknown | SubmitError::Closed), "{later:?}");
 
         let group = open(Arc::new(engine.crash(|_| 0)), dir.path(), GroupOptions::default()).await;
         assert!(counted(&group, "n").await >= acknowledged);

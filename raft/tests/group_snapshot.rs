@@ -7,6 +7,7 @@ use dolomedes_raft::{
     command::Entry,
     group::{
         GroupOptions,
+        log::GroupLog,
         snapshot::{MAX_KEPT, Snapshots},
         state::GroupState,
         types::{LeaderTerm, LogEntry, LogId, Proposal},
@@ -14,6 +15,7 @@ use dolomedes_raft::{
 };
 use dolomedes_storage::{
     engine::{Batch, Durability, Engine, Family, Reader},
+    log::{LogOptions, LogStore, LogSync},
     memory::MemoryEngine,
     rocks::RocksEngine,
 };
@@ -41,7 +43,8 @@ fn rows(engine: &dyn Reader) -> Vec<Row> {
 
 fn state(engine: &Arc<dyn Engine>, dir: &Path) -> GroupState {
     let snapshots = Snapshots::open(&dir.join("snapshots"), GROUP).unwrap();
-    GroupState::open(engine.clone(), GROUP, snapshots).unwrap()
+    let log = LogStore::open(&LogSync::stepped(engine.clone()), GROUP, LogOptions::default()).unwrap();
+    GroupState::open(engine.clone(), GROUP, snapshots, GroupLog::new(log)).unwrap()
 }
 
 async fn apply(state: &mut GroupState, indexes: std::ops::Range<u64>) {

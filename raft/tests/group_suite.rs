@@ -54,8 +54,9 @@ impl StoreBuilder<Types, GroupLog, GroupState, Guard> for Builder {
         let neighbour = self.neighbours.then(|| write_beside(&sync, stop.clone()));
         let log = LogStore::open(&sync, GROUP, LogOptions { tail_bytes: 200 }).unwrap();
         let snapshots = Snapshots::open(&dir.path().join("snapshots"), GROUP).unwrap();
-        let state = GroupState::open(engine, GROUP, snapshots).unwrap();
-        Ok((Guard { stop, neighbour, _dir: dir }, GroupLog::new(log), state))
+        let log = GroupLog::new(log);
+        let state = GroupState::open(engine, GROUP, snapshots, log.clone()).unwrap();
+        Ok((Guard { stop, neighbour, _dir: dir }, log, state))
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod codec;
+mod group_backlog;
 mod group_crash;
 mod group_format;
 mod group_harness;

@@ -372,8 +372,7 @@ mod tests {
             let identity = Identity::new(1, 2, 3);
             fs::write(temporary.path().join("IDENTITY"), identity.encode(format)).unwrap();
             let error = DataDir::open(temporary.path()).unwrap_err();
-            assert!(
-                matches!(error, Error::UnknownFormat { found, known: FORMAT, .. } if found == format),
+            std::assert_matches!(error, Error::UnknownFormat { found, known: FORMAT, .. } if found == format,
                 "{error}"
             );
         }

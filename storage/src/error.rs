@@ -50,7 +50,7 @@ pub enum Error {
         known: u32,
     },
     /// Another process has the directory open.
-    #[error("`{}` is in use by another process{}; stop it or use another --data-dir", path.display(), pid.map(|p| format!(" (pid {p})")).unwrap_or_default())]
+    #[error("`{}` is in use by another process{}; stop it or use another --data-dir", path.display(), pid.map_or_default(|p| format!(" (pid {p})")))]
     InUse {
         /// The data directory.
         path: PathBuf,

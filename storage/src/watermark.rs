@@ -266,7 +266,7 @@ mod tests {
         floor.body.format = MAX_FORMAT + 1;
         floor.write().unwrap();
         let written = std::fs::read(&path).unwrap();
-        assert!(matches!(Watermark::open(&path, 7), Err(Error::UnknownFormat { .. })));
+        std::assert_matches!(Watermark::open(&path, 7), Err(Error::UnknownFormat { .. }));
         assert_eq!(std::fs::read(&path).unwrap(), written);
     }
 

@@ -66,7 +66,7 @@ impl Load {
 
     /// Its name on the command line and in JSON.
     pub(crate) fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+        self.to_possible_value().map_or_default(|value| value.get_name().to_owned())
     }
 }
 

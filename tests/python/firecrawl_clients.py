@@ -82,10 +82,10 @@ def run(environment, *command):
     [
         [CLIENTS / "python-2.16.5/bin/python", "-c", OLD_SDK],
         [CLIENTS / "python-4.30.4/bin/python", "-c", SDK],
-        [CLIENTS / "python-4.55.0/bin/python", "-c", SDK],
-        [PROGRAMS / "node", "--input-type=module", "-e", JAVASCRIPT],
+        [CLIENTS / "python-4.63.0/bin/python", "-c", SDK],
+        ["node", "--input-type=module", "-e", JAVASCRIPT],
     ],
-    ids=["2.16", "4.30", "4.55", "npm"],
+    ids=["2.16", "4.30", "4.63", "npm"],
 )
 def test_an_sdk(lab, command):
     server, site, environment = lab

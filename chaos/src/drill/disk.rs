@@ -45,7 +45,7 @@ fn run(program: &str, args: &[&Path]) -> Result<String, String> {
     command.process_group(0);
     let output = command.args(words).args(args).output().map_err(|error| format!("`{program}`: {error}"))?;
     match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        true => Ok(String::from_utf8_lossy_owned(output.stdout)),
         false => Err(format!("`{program}`: {}", String::from_utf8_lossy(&output.stderr).trim())),
     }
 }
@@ -71,7 +71,7 @@ impl Disk {
         let output = Command::new("python3").args(["-c", SHUTDOWN]).arg(&self.mount).output();
         let output = output.map_err(|error| format!("python3: {error}"))?;
         if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+            return Err(String::from_utf8_lossy_owned(output.stderr));
         }
         self.fault = Some(Fault::Dead);
         Ok(())

@@ -269,7 +269,7 @@ impl Direction {
                         _ => return,
                     },
                 };
-                if self.shared.flips.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
+                if self.shared.flips.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
                     buffer[length / 2] ^= 1;
                     self.shared.affected.fetch_add(1, Relaxed);
                 }

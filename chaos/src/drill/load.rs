@@ -319,7 +319,7 @@ impl Histories {
     /// Returns the violations, and the checks that were inconclusive.
     pub(super) fn check(&self) -> (Vec<Violation>, Vec<String>) {
         let mut undecided = Vec::new();
-        let mut found = self.counts.map(|counts| self.queue.check(counts)).unwrap_or_default();
+        let mut found = self.counts.map_or_default(|counts| self.queue.check(counts));
         found.extend(crate::history::locks::check(&self.guarded));
         found.extend(crate::history::watch::check(&self.written, &self.watched, &[]));
         for (key, ops) in self.ops.iter().enumerate() {

@@ -21,7 +21,7 @@ impl Rig {
             let uplink = faults.uplinks.entry(end).or_default();
             *uplink = Uplink {
                 delay: link.delay.0,
-                jitter: link.jitter.map(|time| time.0).unwrap_or_default(),
+                jitter: link.jitter.map_or_default(|time| time.0),
                 rate: u64::from(link.kilobits) * 125,
                 ..*uplink
             };

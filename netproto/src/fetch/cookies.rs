@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use cookie_store::{Cookie, CookieDomain, CookieExpiration, CookieStore, RawCookie};
+use dolomedes_url::AsWritten as _;
 use http::header::{self, HeaderMap, HeaderValue};
 use url::{Host, Url};
 
@@ -123,7 +124,7 @@ impl CookieJar {
     pub fn for_scripts(&self, partition: u64, url: &Url) -> Vec<(String, String)> {
         let Some(key) = site(url).map(|site| (partition, site)) else { return Vec::new() };
         let mut shard = self.shard(&key);
-        let cookies = shard.get_mut(&key).map(|site| site.store.matches(url)).unwrap_or_default();
+        let cookies = shard.get_mut(&key).map_or_default(|site| site.store.matches(url));
         let readable = cookies.into_iter().filter(|cookie| cookie.http_only() != Some(true));
         readable.map(|cookie| (cookie.name().to_owned(), cookie.value().to_owned())).collect()
     }
@@ -257,7 +258,7 @@ fn lock(shard: &Mutex<HashMap<Key, Site>>) -> MutexGuard<'_, HashMap<Key, Site>>
 fn site(url: &Url) -> Option<Box<str>> {
     match url.host()? {
         Host::Domain(name) => {
-            let name = name.strip_suffix('.').unwrap_or(name);
+            let name = name.trim_suffix('.');
             Some(psl::domain_str(name).unwrap_or(name).into())
         }
         address => Some(address.to_string().into()),
@@ -375,7 +376,9 @@ fn parse_line(line: &str) -> Option<(u64, RawCookie<'static>, Url)> {
     let scheme = if secure { "https" } else { "http" };
     // The URL's directory supplies the cookie's path, which may contain a semicolon and so cannot be an
     // attribute.
-    let url = Url::parse(&format!("{scheme}://{host}{path}{}x", if path == "/" { "" } else { "/" })).ok()?;
+    let url =
+        Url::parse_as_written(&format!("{scheme}://{host}{path}{}x", if path == "/" { "" } else { "/" }))
+            .ok()?;
     let mut text = format!("{name}={value}");
     if flags.contains('d') {
         text.push_str("; Domain=");

@@ -134,7 +134,7 @@ impl Names {
         if self.shared.table.get(name).is_some() {
             return None;
         }
-        self.shared.resolver.http3_record(name.strip_suffix('.').unwrap_or(name), port)
+        self.shared.resolver.http3_record(name.trim_suffix('.'), port)
     }
 
     /// The permitted addresses of `name`.
@@ -186,7 +186,7 @@ impl Shared {
     }
 
     async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
-        let name = name.strip_suffix('.').unwrap_or(name);
+        let name = name.trim_suffix('.');
         let found = match self.table.get(name) {
             Some(addresses) => addresses.to_vec(),
             None => self.look_up(name).await?,

@@ -1,6 +1,7 @@
 //! Parses the target of a redirect. Pure. The caller treats it as a new URL, to be checked, delayed and
 //! deduplicated like any other.
 
+use dolomedes_url::AsWritten as _;
 use http::{HeaderMap, StatusCode, header};
 use url::Url;
 
@@ -47,7 +48,7 @@ pub fn location(base: &Url, status: StatusCode, headers: &HeaderMap) -> Result<O
         return Err(RedirectError::Empty);
     }
     let mut target = base
-        .join(text)
+        .join_as_written(text)
         .map_err(|reason| RedirectError::Invalid { location: text.chars().take(200).collect(), reason })?;
     if !matches!(target.scheme(), "http" | "https") {
         return Err(RedirectError::Scheme(target.scheme().to_owned()));

@@ -44,7 +44,7 @@ impl Trust {
     pub(super) fn new(ca_pem: Option<&[u8]>) -> Result<Self, ConfigError> {
         let mut trust = Self { roots: Arc::clone(&SYSTEM.roots), from_file: Vec::new() };
         let Some(pem) = ca_pem else { return Ok(trust) };
-        let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+        let pem = pem.trim_prefix("\u{feff}".as_bytes());
         for certificate in CertificateDer::pem_slice_iter(pem) {
             let certificate = certificate.map_err(|error| ConfigError::CaPem(error.to_string()))?;
             let added = Arc::make_mut(&mut trust.roots).add(certificate.clone());

@@ -26,6 +26,7 @@ struct Signal {
     _held: oneshot::Sender<Infallible>,
 }
 
+#[expect(clippy::manual_noop_waker, reason = "dropping it is the signal")]
 impl Wake for Signal {
     fn wake(self: Arc<Self>) {}
 }

@@ -51,6 +51,9 @@ pub enum IdentityError {
     Unproved,
 }
 
+/// The algorithm of all keys. Nodes and clients of every release verify proofs and endorsements with it.
+static ALGORITHM: &SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
+
 /// The TLS server name of the API on every node. The CA identifies the cluster.
 pub const API_NAME: &str = "cluster.dolomedes";
 
@@ -142,7 +145,7 @@ impl NodeKey {
     /// # Errors
     /// If the library fails.
     pub fn generate() -> Result<Self, IdentityError> {
-        let pair = KeyPair::generate().map_err(|error| making("a node's key", &error))?;
+        let pair = KeyPair::generate_for(ALGORITHM).map_err(|error| making("a node's key", &error))?;
         Ok(Self { pem: pair.serialize_pem(), pair })
     }
 
@@ -212,7 +215,7 @@ impl PublicKeyData for RemotePublicKey<'_> {
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &rcgen::PKCS_ECDSA_P256_SHA256
+        ALGORITHM
     }
 }
 
@@ -254,7 +257,7 @@ impl ClusterCa {
     /// If the library fails.
     pub fn generate(cluster: u128) -> Result<Self, IdentityError> {
         let making = |error: rcgen::Error| making("the CA", &error);
-        let pair = KeyPair::generate().map_err(making)?;
+        let pair = KeyPair::generate_for(ALGORITHM).map_err(making)?;
         let params = ca_params(cluster)?;
         let certificate = params.self_signed(&pair).map_err(making)?.pem();
         Ok(Self { cluster, certificate, key: pair.serialize_pem(), issuer: Issuer::new(params, pair) })
@@ -383,11 +386,11 @@ mod tests {
         let other = ClusterCa::generate(5).unwrap();
         for (cluster, key) in [(5, other.key()), (6, one.key())] {
             let mixed = ClusterCa::from_pem(cluster, one.certificate(), key);
-            assert!(matches!(mixed, Err(IdentityError::Mismatch)), "{mixed:?}");
+            std::assert_matches!(mixed, Err(IdentityError::Mismatch), "{mixed:?}");
         }
         for (certificate, key) in [("", one.key()), (one.certificate(), ""), (one.key(), one.certificate())] {
             let error = ClusterCa::from_pem(5, certificate, key);
-            assert!(matches!(error, Err(IdentityError::Reading { .. })), "{error:?}");
+            std::assert_matches!(error, Err(IdentityError::Reading { .. }), "{error:?}");
         }
     }
 
@@ -417,7 +420,7 @@ mod tests {
             (key.public(), &print, "a:1", &[]),
             (&[], &print, "a:1", &proof),
         ] {
-            assert!(matches!(check_proof(public, print, address, proof), Err(IdentityError::Unproved)));
+            std::assert_matches!(check_proof(public, print, address, proof), Err(IdentityError::Unproved));
         }
         let certificate = ca.certify(3, key.public()).unwrap();
         let identity =

@@ -444,7 +444,7 @@ impl Drop for CurrentMember<'_> {
         if !self.answered && self.since.elapsed() >= SILENCE {
             // A concurrent call may have found a better member.
             let next = |now| (now == self.held || now % self.all == self.at).then_some(self.at + 1);
-            let _ = self.favourite.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            let _ = self.favourite.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         }
     }
 }

@@ -67,7 +67,7 @@ type PathSource = Arc<dyn Fn() -> Arc<Path> + Send + Sync>;
 
 /// The path to `address` (`HOST:PORT`), or `None` if that is malformed.
 pub(super) fn path_to(address: &str) -> Option<Arc<Path>> {
-    let uri: Uri = format!("http://{}", address.strip_prefix("http://").unwrap_or(address)).parse().ok()?;
+    let uri: Uri = format!("http://{}", address.trim_prefix("http://")).parse().ok()?;
     uri.port_u16()?;
     Some(Path::direct(uri.authority()?.as_str()))
 }
@@ -165,7 +165,7 @@ async fn connect(
         .await
         .map_err(|error| failure("connecting to", address, &error))?;
     let Some(Tls { config, name, node }) = tls else { return Ok(stream) };
-    let epoch = node.map(|node| node.epoch()).unwrap_or_default();
+    let epoch = node.map_or_default(|node| node.epoch());
     let stream = path.handshake(timeout, TlsConnector::from(config).connect(name, stream)).await;
     Ok(Box::new(epoch.bind(stream.map_err(|error| tls_error(address, &error))?)))
 }

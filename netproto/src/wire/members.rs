@@ -187,7 +187,7 @@ impl Failures {
             (Some((first, Cause::Distrusted, message)), Some((second, _, other))) if first != second => {
                 format!("{message}; {other}")
             }
-            (best, _) => best.map(|(.., message)| message.clone()).unwrap_or_default(),
+            (best, _) => best.map_or_default(|(.., message)| message.clone()),
         }
     }
 }

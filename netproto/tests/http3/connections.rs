@@ -8,7 +8,7 @@ use dolomedes_netproto::fetch::{Fetcher, FetcherConfig, StaticNames};
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::Barrier;
 
-use super::server::Step::{Close, Control, Meet, OnlyFirst, Reset, Send};
+use super::server::Step::{Close, Control, Meet, OnlyFirst, Reset, Send, Stall};
 use super::server::{Quic, force, forced, frame, head, ok, request, trusting};
 use crate::support::{Authority, config, get, kind, url};
 
@@ -24,17 +24,23 @@ async fn requests_share_one_connection_which_closes_with_the_fetcher() {
     assert_eq!((opened.len(), server.connections().len(), server.requests()), (1, 1, 200));
     let (timings, tls) = (opened[0].timings, opened[0].tls.clone().unwrap());
     assert!([timings.dns, timings.connect, timings.tls, timings.first_byte].iter().all(Option::is_some));
-    assert_eq!((tls.version, tls.key_exchange.as_deref()), (Some("TLSv1.3"), Some("X25519")));
+    assert_eq!((tls.version, tls.key_exchange.as_deref()), (Some("TLSv1.3"), Some("X25519MLKEM768")));
     drop(fetcher);
-    assert!(matches!(server.connections()[0].closed().await, quinn::ConnectionError::ApplicationClosed(_)));
+    std::assert_matches!(
+        server.connections()[0].closed().await,
+        quinn::ConnectionError::ApplicationClosed(_)
+    );
 }
 
 #[tokio::test]
 async fn a_connection_that_the_server_ends_is_replaced() {
     let goaway = |id| Control(frame(7, &[id]));
-    for (second, requests) in
-        [(vec![goaway(8), ok()], 3), (vec![goaway(4), Reset(0x10b)], 4), (vec![Close(0x100)], 4)]
-    {
+    for (second, requests) in [
+        (vec![goaway(8), ok()], 3),
+        (vec![goaway(4), Reset(0x10b)], 4),
+        (vec![goaway(4), Stall], 4),
+        (vec![Close(0x100)], 4),
+    ] {
         let authority = Authority::new(&[]);
         let server = Quic::start(&authority, move |n| if n == 1 { second.clone() } else { vec![ok()] });
         let fetcher = forced(trusting(&authority));

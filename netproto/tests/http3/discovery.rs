@@ -52,7 +52,7 @@ fn alt_svc_values_are_parsed() {
         (&"h3=:1,".repeat(2000), "none"),
     ] {
         let show = |it: alt_svc::Alternative| {
-            let host = it.host.map(|host| host.to_string()).unwrap_or_default();
+            let host = it.host.map_or_default(|host| host.to_string());
             format!("{} {host}:{} {};", it.protocol, it.port, it.max_age.as_secs())
         };
         let parsed = match alt_svc::parse(value.as_bytes()) {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dolomedes_url::AsWritten as _;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -83,7 +84,7 @@ impl Driver<'_> {
             self.activity.note(format!(
                 "the page was not ready after {:?}{}, so content may be missing; --render-timeout sets the limit",
                 self.page.timeout,
-                step.map(|step| format!(" in the step `{step}`")).unwrap_or_default()
+                step.map_or_default(|step| format!(" in the step `{step}`"))
             ));
         }
         let read = if is_late { None } else { timeout(READ_TIMEOUT, self.read(&done)).await.ok() };
@@ -102,7 +103,7 @@ impl Driver<'_> {
                 Err(_) => return Err(Error::Frozen),
             },
         };
-        let url = Url::parse(&dom.url).ok().filter(|url| url.origin() == self.page.url.origin());
+        let url = Url::parse_as_written(&dom.url).ok().filter(|url| url.origin() == self.page.url.origin());
         let url = url.ok_or_else(|| Error::Command("the page has left for an empty document".into()))?;
         if dom.has_socket {
             self.activity.note("the page opens a WebSocket, which is not connected");
@@ -148,7 +149,7 @@ impl Driver<'_> {
             let text = exception["exception"]["description"].as_str().unwrap_or("a script failed");
             return Err(Error::Command(text.lines().next().unwrap_or_default().chars().take(200).collect()));
         }
-        let value = reply.pointer_mut("/result/value").map(Value::take).unwrap_or_default();
+        let value = reply.pointer_mut("/result/value").map_or_default(Value::take);
         serde_json::from_value(value).map_err(|error| Error::Command(format!("{function}: {error}")))
     }
 

@@ -1,6 +1,7 @@
 //! Answers the browser's paused requests. None is ever continued, because the browser has no network.
 
 use data_encoding::BASE64;
+use dolomedes_url::AsWritten as _;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderName, HeaderValue, header};
 use serde::Serialize;
@@ -99,7 +100,7 @@ impl Interceptor<'_> {
             );
         } else if request.url[..] != self.page.url[..Position::AfterQuery] {
             let target = format!("{}{}", request.url, paused.request.url_fragment);
-            self.activity.navigate(Url::parse(&target).unwrap_or(request.url));
+            self.activity.navigate(Url::parse_as_written(&target).unwrap_or(request.url));
         } else if *loads <= MAX_RELOADS {
             *loads += 1;
             return Action::Fetch(id, request.into());
@@ -127,7 +128,7 @@ impl Interceptor<'_> {
             || headers.contains_key("purpose")
             || headers.contains_key("sec-purpose");
         if is_prefetch || matches!(resource_type.as_str(), "Manifest" | "Media" | "TextTrack") {
-            self.network.skip(Url::parse(&request.url).ok()?, is_prefetch);
+            self.network.skip(Url::parse_as_written(&request.url).ok()?, is_prefetch);
             return None;
         }
         let purpose = match resource_type.as_str() {
@@ -150,7 +151,9 @@ impl Interceptor<'_> {
             self.activity.note("the page sends a stream or a body of over 1 MiB, which is not done");
             return None;
         };
-        let mut url = Url::parse(&request.url).ok().filter(|url| matches!(url.scheme(), "http" | "https"))?;
+        let mut url = Url::parse_as_written(&request.url)
+            .ok()
+            .filter(|url| matches!(url.scheme(), "http" | "https"))?;
         // Neither can fail on an http URL.
         let _ = (url.set_username(""), url.set_password(None));
         Some(Request {

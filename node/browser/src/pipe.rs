@@ -189,7 +189,7 @@ async fn read(input: impl AsyncRead + Unpin, waiting: Arc<Waiting>, events: mpsc
                 break;
             }
         } else if let Some(caller) = message.id.and_then(|id| waiting.lock().as_mut()?.remove(&id)) {
-            let refusal = || Error::Command(message.error.map(|it| it.message).unwrap_or_default());
+            let refusal = || Error::Command(message.error.map_or_default(|it| it.message));
             // The caller may have missed its deadline.
             let _ = caller.send(message.result.map(RawValue::to_owned).ok_or_else(refusal));
         }

@@ -16,10 +16,9 @@ use crate::config::{CrawlConfig, NetworkConfig};
 /// Whether the user has given a login, a token, cookies or a client certificate, in any way.
 pub(crate) fn are_in_crawl(config: &CrawlConfig) -> bool {
     let mut seeds = config.job.seeds.iter().flat_map(|seed| Url::parse(seed));
-    let rules = config.extract.rules.as_deref().and_then(|text| serde_saphyr::from_str(text).ok());
     are_in_options(&config.network)
         || seeds.any(|seed| redact::has_credentials(&seed))
-        || rules.as_ref().is_some_and(dolomedes_rules::secrets::are_in_rules)
+        || config.extract.rules.as_deref().is_some_and(dolomedes_rules::secrets::are_in_rules)
 }
 
 /// Whether a header has only cookies that choose how a site is shown. Any other cookie may be a login.

@@ -6,6 +6,7 @@ use regex::Regex;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::url::AsWritten as _;
 use crate::{
     scan::{
         self, ScanOptions, Syntax,
@@ -135,8 +136,11 @@ fn words<'a>(html: &'a str, mut each: impl FnMut(&'a str)) {
 fn links(html: &str, url: &Url) -> HashSet<u64> {
     let page = scan::scan(html, &ScanOptions::default());
     let base = scan::resolve::base_of(&page, url);
-    let targets =
-        page.links.iter().filter(|link| !link.kind.is_asset()).filter_map(|link| base.join(&link.href).ok());
+    let targets = page
+        .links
+        .iter()
+        .filter(|link| !link.kind.is_asset())
+        .filter_map(|link| base.join_as_written(&link.href).ok());
     let hash = |link: Url| {
         let route = crate::url::route::of(&link).unwrap_or_default();
         xxh3_64_with_seed(route.as_bytes(), xxh3_64(link[..url::Position::AfterQuery].as_bytes()))

@@ -77,7 +77,7 @@ impl Held {
     pub(super) fn of(item: Item, downloads: impl Iterator<Item = usize>) -> Self {
         let fields = if let Data::Object(fields) = item.data { fields } else { Vec::new() };
         let urls = |field: usize| {
-            let value = fields.get(field).map(|(_, value)| serde_json::json!(value)).unwrap_or_default();
+            let value = fields.get(field).map_or_default(|(_, value)| serde_json::json!(value));
             let values = if let Value::Array(values) = value { values } else { vec![value] };
             let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             values.into_iter().filter(|it| !it.is_null()).map(move |it| File {
@@ -135,7 +135,7 @@ impl Held {
 
     /// The URL of the next file that it needs, and an id of that need.
     pub fn next_file(&self) -> Option<(&str, String)> {
-        let turn = self.turn.map(|turn| format!(" {turn}")).unwrap_or_default();
+        let turn = self.turn.map_or_default(|turn| format!(" {turn}"));
         // The retry of a failed file must not find the requests for the next ones made already.
         let lacks_one = self.files.iter().take(self.settled).any(|file| file.path.is_none());
         let mark = if lacks_one { AFTER_FAILURE } else { "" };
@@ -154,7 +154,7 @@ impl Held {
         match result {
             Ok(path) => file.path = Some(path),
             Err(cause) => {
-                let field = self.fields.get(file.field).map(|(name, _)| name.clone()).unwrap_or_default();
+                let field = self.fields.get(file.field).map_or_default(|(name, _)| name.clone());
                 self.errors.push((
                     field,
                     format!("cannot download {}: {cause}", &file.url[..file.url.floor_char_boundary(500)]),

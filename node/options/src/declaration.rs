@@ -55,7 +55,7 @@ impl<const IS_SERVE: bool> Args for Subset<IS_SERVE> {
             let Some(flag) = all.get_arguments().find(|flag| flag.get_id() == option.field) else { continue };
 
             // An update leaves the options that it does not name as they are, so no default applies.
-            let general = flag.get_help().map(ToString::to_string).unwrap_or_default();
+            let general = flag.get_help().map_or_default(ToString::to_string);
             let general = general.split(" [default").next().unwrap_or_default();
             let own = if IS_SERVE { option.serve_help } else { option.update_help };
             let flag = flag.clone().help(own.unwrap_or(general).to_owned()).long_help(None);

@@ -29,7 +29,7 @@ fn parse(text: &str) -> Option<String> {
         Some((host, port)) if !authority.ends_with(']') => (host, format!(":{}", port.parse::<u16>().ok()?)),
         _ => (authority, String::new()),
     };
-    let host = Host::parse(host.strip_suffix('.').unwrap_or(host)).ok()?;
+    let host = Host::parse(host.trim_suffix('.')).ok()?;
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };

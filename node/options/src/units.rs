@@ -10,7 +10,7 @@ pub fn duration(text: &str) -> Result<u64, String> {
     if let Some(Ok(ms)) = text.strip_suffix("ms").map(str::parse) {
         return Ok(ms);
     }
-    let unsigned = text.strip_prefix('+').unwrap_or(text);
+    let unsigned = text.trim_prefix('+');
     // To humantime `M` means months, which is never what the author of `5M` wants.
     let parsed = humantime::parse_duration(&unsigned.trim().to_lowercase()).map_err(|_| invalid())?;
     if !parsed.subsec_nanos().is_multiple_of(1_000_000) {
@@ -37,8 +37,9 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     text.trim().parse().or_else(|_| match text.trim().parse() {
         // The parser saturates.
         Ok(ByteSize(u64::MAX)) => Err(format!("`{text}` is too large")),
-        Ok(ByteSize(bytes)) => Ok(bytes),
-        Err(_) => Err(format!("`{text}` is not a size; use a number and a unit, such as 500kB or 1GiB")),
+        // It would also round `0.5` to whole bytes, although its author has forgotten the unit.
+        Ok(ByteSize(bytes)) if text.contains(char::is_alphabetic) => Ok(bytes),
+        _ => Err(format!("`{text}` is not a size; use a number and a unit, such as 500kB or 1GiB")),
     })
 }
 

@@ -52,7 +52,7 @@ impl Listings {
         let contents = &stock.latest;
         let Some(place) = contents.place else { return };
         let rule = contents.rules.iter().find(|rule| contents.listing.as_ref() == Some(&rule.name));
-        let mut entries = rule.map(|rule| rule.keys.clone()).unwrap_or_default();
+        let mut entries = rule.map_or_default(|rule| rule.keys.clone());
         if entries.is_empty() && follows_only {
             entries.clone_from(&contents.links);
         }

@@ -52,7 +52,7 @@ impl Roots {
         let id = short(entry.page);
         let stock = Stock::take(&mut entry);
         let origin = stock.as_ref().map(|stock| stock.latest.origin());
-        let links = stock.map(Stock::into_links).unwrap_or_default();
+        let links = stock.map_or_default(Stock::into_links);
         match origin {
             _ if entry.is_dependent || !self.is_first_scan => {}
             _ if !self.has_keys && links.is_empty() => {}

@@ -119,7 +119,7 @@ impl<'a> Review<'a> {
             Fate::Held(Hold::OutOfSight) => self.out_of_sight += 1,
             Fate::Held(Hold::Fleeting) => self.absences.fleeting += 1,
             Fate::Held(Hold::Blank) => {
-                let rule = label.as_ref().map(|label| label.rule.clone()).unwrap_or_default();
+                let rule = label.as_ref().map_or_default(|label| label.rule.clone());
                 count_example(self.blank_pages.entry(rule).or_default(), 1, url);
             }
             Fate::Held(Hold::StillLinked) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_netproto::wire::v1::ShortfallList;
 use dolomedes_options::options::NotifyOn;
 use dolomedes_results::record::Change;
@@ -162,7 +163,7 @@ fn text_of(lines: &[String], mut has_more: bool) -> String {
 }
 
 fn path_of(url: &str) -> String {
-    url::Url::parse(url).map_or(String::new(), |url| shorten(&url[url::Position::BeforePath..]))
+    url::Url::parse_as_written(url).map_or(String::new(), |url| shorten(&url[url::Position::BeforePath..]))
 }
 
 fn shorten(text: &str) -> String {

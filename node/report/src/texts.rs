@@ -3,6 +3,7 @@
 use std::{collections::HashMap, path::Path};
 
 use dolomedes_document::scan::{ContentType, DocumentKind};
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_netproto::fetch::{Limits, decode_body};
 use dolomedes_results::Record;
 use dolomedes_rules::{Content, ContentFormat, Page, extract};
@@ -73,7 +74,7 @@ impl Texts {
         let html = http::HeaderValue::from_static("text/html; charset=utf-8");
         let content_type = ContentType::of(&[(http::header::CONTENT_TYPE, html)].into_iter().collect());
         of_html(&Page {
-            url: &Url::parse(&record.url).ok()?,
+            url: &Url::parse_as_written(&record.url).ok()?,
             content_type: content_type.as_ref(),
             body: content.as_bytes(),
         })

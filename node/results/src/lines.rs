@@ -175,5 +175,5 @@ impl Reader<'_> {
 }
 
 fn trim(line: &[u8]) -> &[u8] {
-    line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line).trim_ascii()
+    line.trim_prefix("\u{feff}".as_bytes()).trim_ascii()
 }

@@ -3,17 +3,15 @@
 
 use std::borrow::Cow;
 
-use url::Url;
+use url::{Position, Url};
 
-pub(super) fn in_url(url: &Url) -> Cow<'_, Url> {
-    if !url[url::Position::BeforePath..].contains(['*', '$']) {
-        return Cow::Borrowed(url);
+/// The path and query of `url`.
+pub(super) fn in_url(url: &Url) -> Cow<'_, str> {
+    let text = &url[Position::BeforePath..Position::AfterQuery];
+    if !text.contains(['*', '$']) {
+        return Cow::Borrowed(text);
     }
-    let encode = |text: &str| text.replace('*', "%2A").replace('$', "%24");
-    let mut encoded = url.clone();
-    encoded.set_path(&encode(url.path()));
-    encoded.set_query(url.query().map(encode).as_deref());
-    Cow::Owned(encoded)
+    Cow::Owned(text.replace('*', "%2A").replace('$', "%24"))
 }
 
 /// Appends a pattern. A `$` is special only at its end.
@@ -25,4 +23,11 @@ pub(super) fn push_pattern(text: &mut Vec<u8>, pattern: &[u8]) {
             text.push(*byte);
         }
     }
+}
+
+/// A pattern that has a caret, once with `^` and once with `%5E`. Browsers encode it and other clients do not, so a rule
+/// means both URLs.
+pub(super) fn caret_spellings(pattern: &[u8]) -> Option<[Vec<u8>; 2]> {
+    let plain = str::from_utf8(pattern).ok()?.replace("%5E", "^").replace("%5e", "^");
+    plain.contains('^').then(|| [plain.replace('^', "%5E").into_bytes(), plain.into_bytes()])
 }

@@ -1,8 +1,9 @@
 //! The robots.txt rules for one crawler: allowed URLs, crawl-delay and sitemaps. [`super::verdict`] handles
 //! missing and unreachable files.
 
-use std::{borrow::Cow, time::Duration};
+use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
+use dolomedes_document::url::parse_as_written_with;
 use robotxt::Robots;
 use url::Url;
 
@@ -60,7 +61,8 @@ impl RobotsRules {
         let selection = select(file, token.as_bytes());
         let delay = selection.crawl_delay.map(|seconds| seconds.min(MAX_CRAWL_DELAY.as_secs_f64()));
         let sitemaps = selection.sitemaps.into_iter().filter(|text| text.len() <= MAX_SITEMAP_BYTES);
-        let sitemaps = sitemaps.filter_map(|text| Url::options().base_url(base).parse(text).ok());
+        let sitemaps =
+            sitemaps.filter_map(|text| parse_as_written_with(Url::options().base_url(base), text).ok());
         // A long base must not multiply the size of the file.
         let mut bytes = 0;
         let sitemaps = sitemaps.take_while(|url| {
@@ -84,11 +86,23 @@ impl RobotsRules {
         let mut text =
             Vec::with_capacity(16 + rules.iter().map(|(_, pattern)| pattern.len() + 11).sum::<usize>());
         text.extend_from_slice(b"user-agent:*\n");
-        for (allow, pattern) in rules {
-            text.extend_from_slice(if *allow { b"allow:" } else { b"disallow:" });
+        let mut push = |allow: bool, pattern: &[u8]| {
+            text.extend_from_slice(if allow { b"allow:" } else { b"disallow:" });
             super::literals::push_pattern(&mut text, pattern);
             text.push(b'\n');
+        };
+        // Stored rules have both spellings already, and must not double each time that they are read.
+        let mut with_carets = BTreeSet::new();
+        for &(allow, pattern) in rules {
+            match super::literals::caret_spellings(pattern) {
+                Some(spellings) => with_carets.extend(spellings.map(|spelling| (allow, spelling))),
+                None => push(allow, pattern),
+            }
         }
+        for (allow, pattern) in with_carets {
+            push(allow, &pattern);
+        }
+
         Self {
             robots: Robots::parse(&text, robotxt::ANY_AGENT),
             crawl_delay,
@@ -100,13 +114,12 @@ impl RobotsRules {
     /// Whether the URL may be fetched. The longest matching rule wins, and `Allow` wins a tie (RFC 9309
     /// section 2.2.2). Only the path and query are matched. `/robots.txt` itself is always allowed.
     pub fn allows(&self, url: &Url) -> bool {
-        self.robots.is_url_allowed(&super::literals::in_url(url))
+        self.robots.is_allowed(&super::literals::in_url(url))
     }
 
     /// The pattern of the `Disallow` line that decides, if one does.
     pub(super) fn disallowed_by(&self, url: &Url) -> Option<&str> {
-        let encoded = super::literals::in_url(url);
-        let rule = self.robots.matching_rule(&encoded[url::Position::BeforePath..url::Position::AfterQuery]);
+        let rule = self.robots.matching_rule(&super::literals::in_url(url));
         rule.filter(|_| !self.allows(url)).map(|rule| rule.pattern())
     }
 
@@ -174,6 +187,31 @@ mod tests {
     fn allows(file: &[u8], token: &str, path: &str) -> bool {
         let url = Url::parse(&format!("http://a.test{path}")).unwrap();
         RobotsRules::parse(file, false, token).allows(&url)
+    }
+
+    #[test]
+    fn a_rule_covers_both_spellings_of_a_caret() {
+        use dolomedes_document::url::AsWritten as _;
+
+        let file = b"User-agent: *\nDisallow: /a^b\nDisallow: /c%5ed$\nAllow: /a%5Eb/open\nDisallow: /*?q=^";
+        let rules = RobotsRules::parse(file, false, "bot");
+        let stored: Vec<_> = rules.patterns().map(|(allow, pattern)| (allow, pattern.as_bytes())).collect();
+        let restored = RobotsRules::from_parts(&stored, None, Vec::new());
+        assert_eq!(restored, rules);
+        for (path, expected) in [
+            ("/a^b", false),
+            ("/a^b/*", false),
+            ("/a^b/open", true),
+            ("/c^d", false),
+            ("/c^d/e", true),
+            ("/?q=^", false),
+        ] {
+            for caret in ["^", "%5E", "%5e"] {
+                let url =
+                    Url::parse_as_written(&format!("http://a.test{}", path.replace('^', caret))).unwrap();
+                assert_eq!(rules.allows(&url), expected, "{url}");
+            }
+        }
     }
 
     #[test]

@@ -69,10 +69,9 @@ impl UsageRules {
     /// In robots.txt the longest patterns that match count, and in tdmrep.json the first.
     pub fn of(&self, url: &Url) -> Usage {
         let url = &*literals::in_url(url);
-        let matching = |source| {
-            self.0.iter().filter(move |rule| rule.source == source && !rule.matcher.is_url_allowed(url))
-        };
-        let mut usage = matching(Source::Tdmrep).next().map(|rule| rule.usage).unwrap_or_default();
+        let matching =
+            |source| self.0.iter().filter(move |rule| rule.source == source && !rule.matcher.is_allowed(url));
+        let mut usage = matching(Source::Tdmrep).next().map_or_default(|rule| rule.usage);
         for source in [Source::ContentSignal, Source::ContentUsage] {
             let longest = matching(source).map(|rule| rule.pattern.len()).max();
             for rule in matching(source).filter(|rule| Some(rule.pattern.len()) == longest) {

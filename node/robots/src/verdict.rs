@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_netproto::backoff::Backoff;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use url::Url;
@@ -319,7 +320,7 @@ impl RobotsVerdict {
         let crawl_delay = input.option(Decoder::uint)?.map(Duration::from_millis);
         let sitemaps = input.list(|input| {
             let text = input.str()?;
-            Url::parse(text).map_err(|_| input.error("a sitemap is not a URL"))
+            Url::parse_as_written(text).map_err(|_| input.error("a sitemap is not a URL"))
         })?;
         let patterns = input.list(|input| Ok((input.bool()?, input.bytes()?)))?;
         input.finish()?;

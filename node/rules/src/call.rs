@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use dolomedes_document::url::AsWritten as _;
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor},
@@ -134,7 +135,7 @@ impl Asked {
 
     /// `handler` is that of its callback, if that is known.
     pub(super) fn plan(&self, rules: &[Rule], handler: Option<&str>) -> Result<Planned, String> {
-        let mut url = Url::parse(&self.url)
+        let mut url = Url::parse_as_written(&self.url)
             .ok()
             .and_then(crawlable)
             .ok_or("a request's URL is not an http or https URL of at most 8 KiB")?;
@@ -160,13 +161,13 @@ impl Asked {
             if request.method.is_some() {
                 request.body = Some(fields);
             } else {
-                let kept = url.query().map(|query| format!("{query}&")).unwrap_or_default();
+                let kept = url.query().map_or_default(|query| format!("{query}&"));
                 url.set_query(Some(&(kept + &fields)));
             }
         }
         request.check_size(self.form.is_some())?;
         if let Some(page) = &self.form_page {
-            request.form_page = Url::parse(page)
+            request.form_page = Url::parse_as_written(page)
                 .ok()
                 .and_then(crawlable)
                 .ok_or("a request's `form_page` is not a URL")?

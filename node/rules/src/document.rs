@@ -12,6 +12,7 @@ use dolomedes_document::scan::{
     CharsetHints, ContentType, Decoded, DocumentKind, Syntax, decode,
     resolve::{MAX_URL, join},
 };
+use dolomedes_document::url::AsWritten as _;
 use ego_tree::NodeRef;
 use scraper::{ElementRef, Html};
 use serde_json::Value;
@@ -98,7 +99,7 @@ impl Page<'_> {
     }
 
     fn looks_like_json(&self) -> bool {
-        let body = self.body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(self.body);
+        let body = self.body.trim_prefix(b"\xef\xbb\xbf");
         matches!(body.trim_ascii(), [b'{', .., b'}'] | [b'[', .., b']'])
     }
 }
@@ -496,7 +497,7 @@ impl<'a> Document<'a> {
             nodes
                 .filter(|node| node.as_element().is_some_and(|element| element.name() == "base"))
                 .find_map(|node| html::attribute(node, "href"))
-                .and_then(|href| self.page.url.join(href).ok())
+                .and_then(|href| self.page.url.join_as_written(href).ok())
                 .filter(|base| !base.cannot_be_a_base() && base.as_str().len() <= MAX_URL)
                 .unwrap_or_else(|| self.page.url.clone())
         })

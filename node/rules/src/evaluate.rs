@@ -77,7 +77,7 @@ pub fn extract_visit(
     let mut document = Document::new(*page, &storage);
     (document.headers, document.today) = (visit.headers, visit.today);
     document.wants_sample = wants_metadata;
-    let mut results = rules.map(|rules| apply(&document, visit, rules)).unwrap_or_default();
+    let mut results = rules.map_or_default(|rules| apply(&document, visit, rules));
     results.extraction.content = content.and_then(|content| content::render(&document, content));
     results.metadata = wants_metadata.then(|| Metadata::of(&document));
     results.problems = document.take_notes();

@@ -1,5 +1,6 @@
 //! Decides how a listing goes on after a page.
 
+use dolomedes_document::url::AsWritten as _;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,8 +24,7 @@ impl<'a> Evaluator<'a> {
         found: &mut Found,
     ) -> ListingPage {
         let has_pages = rule.has_pages();
-        let unfiltered =
-            root.filter(|_| has_pages).map(|root| self.unfiltered(rule, root)).unwrap_or_default();
+        let unfiltered = root.filter(|_| has_pages).map_or_default(|root| self.unfiltered(rule, root));
         let links = found.requests.list.len().saturating_sub(found.requests.next_page.is_some().into());
         let selected = if rule.each.is_empty() { links } else { found.entries as usize };
         let entries = selected.max(unfiltered.len()) as u64;
@@ -95,7 +95,7 @@ impl<'a> Evaluator<'a> {
 
     /// The warning for a listing whose `Link` header names a next page that is not among the `requests`.
     pub(super) fn unread_next_page(&self, rule: &str, requests: &[Planned]) -> Option<String> {
-        let next = self.document.page.url.join(self.document.headers?.link("next")?).ok()?;
+        let next = self.document.page.url.join_as_written(self.document.headers?.link("next")?).ok()?;
         if requests.iter().any(|planned| planned.url.path() == next.path()) {
             return None;
         }

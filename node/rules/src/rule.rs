@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use chrono::NaiveDate;
-use dolomedes_document::url::pattern::any_spelling;
+use dolomedes_document::url::{AsWritten as _, pattern::any_spelling};
 use serde_json::Value;
 use url::Url;
 
@@ -100,7 +100,8 @@ impl RuleSet {
     /// Whether `exclude` keeps the crawl from following a link.
     #[doc(hidden)]
     pub fn excludes(&self, link: &str) -> bool {
-        !self.excluded.urls.is_empty() && Url::parse(link).is_ok_and(|url| self.excluded.accepts_url(&url))
+        !self.excluded.urls.is_empty()
+            && Url::parse_as_written(link).is_ok_and(|url| self.excluded.accepts_url(&url))
     }
 
     /// Whether any rule matches the page. Does not parse the body.

@@ -3,6 +3,8 @@
 use serde_json::Value;
 use url::form_urlencoded;
 
+use crate::yaml::Yaml;
+
 pub(crate) const MASK: &str = "REDACTED";
 const ENDINGS: [&str; 12] = [
     "password",
@@ -73,17 +75,21 @@ pub(crate) fn mask_fields(fields: &mut serde_json::Map<String, Value>) -> bool {
     has_secret
 }
 
-/// Whether a request in this rule file, read as plain YAML, sends a password, a key or a cookie.
-pub fn are_in_rules(file: &Value) -> bool {
+/// Whether a request in this rule file sends a password, a key or a cookie.
+pub fn are_in_rules(file: &str) -> bool {
+    Yaml::parse(file).is_ok_and(|yaml| are_in(&yaml.json()))
+}
+
+fn are_in(file: &Value) -> bool {
     let is_secret_header =
         |name: &String| is_secret(name) || matches!(&*name.to_ascii_lowercase(), "authorization" | "cookie");
     match file {
-        Value::Array(items) => items.iter().any(are_in_rules),
+        Value::Array(items) => items.iter().any(are_in),
         Value::Object(entries) => entries.iter().any(|(key, value)| match key.as_str() {
             "form" | "json" => mask_json(&mut value.clone()),
             "headers" => value.as_object().is_some_and(|headers| headers.keys().any(is_secret_header)),
             "fields" => false,
-            _ => are_in_rules(value),
+            _ => are_in(value),
         }),
         _ => false,
     }
@@ -92,6 +98,21 @@ pub fn are_in_rules(file: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_is_found_in_any_valid_rule_file() {
+        for (fields, expected) in [
+            ("password: x", true),
+            ("password: x, account: 123456789012345678901234567890", true),
+            ("q: x", false),
+        ] {
+            assert_eq!(
+                are_in_rules(&format!("start: [{{url: /, form: {{{fields}}}}}]")),
+                expected,
+                "{fields}"
+            );
+        }
+    }
 
     #[test]
     fn only_secrets_are_masked() {

@@ -65,13 +65,9 @@ impl Yaml {
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let cause = error.without_snippet().render_with_formatter(&serde_saphyr::UserMessageFormatter);
             let cause = cause.split(" at line ").next().unwrap_or_default();
-            let mut original = error.without_snippet();
-            while let serde_saphyr::Error::AliasError { error, .. } = original {
-                original = error.without_snippet();
-            }
-            let remedy = match original {
-                serde_saphyr::Error::Budget { .. } => "use fewer aliases, or less nesting",
-                _ => "check the indentation, and put selectors and regexes in single quotes",
+            let remedy = match error.budget_breach() {
+                Some(_) => "use fewer aliases, or less nesting",
+                None => "check the indentation, and put selectors and regexes in single quotes",
             };
             RuleError::new(error.location(), format!("invalid YAML: {cause}; {remedy}"))
         })
@@ -220,6 +216,15 @@ impl<'de> Visitor<'de> for ShapeVisitor {
     }
 
     super::json::visit_scalars!(Shape::Scalar);
+
+    // As in JSON, an integer of more than 64 bits is a float.
+    fn visit_i128<E>(self, value: i128) -> std::result::Result<Shape, E> {
+        Ok(Shape::Scalar(Value::from(value as f64)))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> std::result::Result<Shape, E> {
+        Ok(Shape::Scalar(Value::from(value as f64)))
+    }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> std::result::Result<Shape, A::Error> {
         let mut values = Vec::new();

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use dolomedes_document::url::AsWritten as _;
 use flate2::bufread::MultiGzDecoder;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use url::Url;
@@ -63,12 +64,12 @@ impl Reader {
         while let Some((version, fields)) = head(&mut self.0)? {
             ensure!(version.starts_with("WARC/"), "no WARC record found; pass .warc or .warc.gz files");
             let field = |name: &str| {
-                fields.get(name).map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default()
+                fields.get(name).map_or_default(|value| String::from_utf8_lossy(value.as_bytes()))
             };
             let length = field("content-length").parse().context("a record has no valid Content-Length")?;
             let mut block = self.0.by_ref().take(length);
-            let url = Url::parse(&field(CANONICAL_URI))
-                .or_else(|_| Url::parse(field("warc-target-uri").trim_matches(['<', '>'])))
+            let url = Url::parse_as_written(&field(CANONICAL_URI))
+                .or_else(|_| Url::parse_as_written(field("warc-target-uri").trim_matches(['<', '>'])))
                 .ok();
             let capture = match (url.filter(|url| url.scheme().starts_with("http")), &*field("warc-type")) {
                 (Some(url), kind @ ("response" | "revisit")) => {

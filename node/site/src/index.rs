@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use dolomedes_document::url::{CanonicalRules, canonicalize};
+use dolomedes_document::url::{AsWritten as _, CanonicalRules, canonicalize};
 use dolomedes_recrawl::copy::Notices;
 use dolomedes_results::{
     Lines, Observation, PAGES_FILE, Record, fault::shortfall::Shortfall, record::UrlOutcome,
@@ -106,17 +106,21 @@ impl Index {
     pub fn landings(&self) -> impl Iterator<Item = Url> {
         let redirects = self.entries.values().filter(|entry| entry.is_seed && !entry.is_hop);
         // A page that only gains a slash or TLS is still the one that the user has named.
-        let path = |url: &str| Some(Url::parse(url).ok()?.path().trim_end_matches('/').to_owned());
+        let path = |url: &str| Some(Url::parse_as_written(url).ok()?.path().trim_end_matches('/').to_owned());
         redirects.filter_map(move |entry| {
-            Url::parse(&self.chain(&Url::parse(entry.redirect_to.as_ref()?).ok()?).last()?.url)
-                .ok()
-                .filter(|url| path(url.as_str()) != path(&entry.url))
+            Url::parse_as_written(
+                &self.chain(&Url::parse_as_written(entry.redirect_to.as_ref()?).ok()?).last()?.url,
+            )
+            .ok()
+            .filter(|url| path(url.as_str()) != path(&entry.url))
         })
     }
 
     fn add(&mut self, place: u64, is_notice: bool, record: Record) {
         let observation = record.observation();
-        let Ok(url) = Url::parse(record.requested_url.as_ref().unwrap_or(&record.url)) else { return };
+        let Ok(url) = Url::parse_as_written(record.requested_url.as_ref().unwrap_or(&record.url)) else {
+            return;
+        };
         let is_seed = record.referrer.is_none() && record.outcome != UrlOutcome::Sitemap;
         if is_seed && record.error.is_none() && record.redirect_to.is_none() {
             self.start.get_or_insert_with(|| url.clone());
@@ -183,7 +187,7 @@ impl Index {
     /// The entry of a link, and those of its redirects.
     pub(crate) fn chain<'a>(&'a self, link: &Url) -> impl Iterator<Item = &'a Entry> + use<'a> {
         std::iter::successors(self.get(link), |entry| {
-            self.get(&Url::parse(entry.redirect_to.as_ref()?).ok()?)
+            self.get(&Url::parse_as_written(entry.redirect_to.as_ref()?).ok()?)
         })
         .take(MAX_HOPS)
     }

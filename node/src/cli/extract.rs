@@ -202,7 +202,7 @@ impl Run {
             status: Some(capture.status),
             error: None,
             url: url.clone(),
-            request: request.map(|request| request.to_request()).unwrap_or_default().into(),
+            request: request.map_or_default(|request| request.to_request()).into(),
             content_type: ContentType::of(&headers),
             headers,
             truncated: (truncated || cut.is_some()) && !has_html_end(&body),

@@ -109,14 +109,14 @@ fn row(arg: &Arg) -> String {
     if arg.get_action().takes_values() {
         let values: Vec<_> = arg.get_possible_values().iter().map(|it| it.get_name().to_owned()).collect();
         let default = arg.get_default_values().iter().map(|it| it.display().to_string()).collect();
-        let env = arg.get_env().map(|it| it.display().to_string()).unwrap_or_default();
+        let env = arg.get_env().map_or_default(|it| it.display().to_string());
         for (label, text) in [("values", values.join(", ")), ("default", default), ("env", env)] {
             if !text.is_empty() {
                 write!(help, " [{label}: {text}]").unwrap();
             }
         }
     }
-    let short = arg.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
+    let short = arg.get_short().map_or_default(|letter| format!("-{letter}, "));
     format!("- `{short}{arg}`: {help}\n")
 }
 

@@ -479,7 +479,7 @@ impl Shared {
         if node == self.number {
             return Duration::ZERO;
         }
-        let status = self.meta().map(|meta| *meta.watch().borrow()).unwrap_or_default();
+        let status = self.meta().map_or_default(|meta| *meta.watch().borrow());
         self.heartbeats.silent(node, status.leads.then_some(status.term))
     }
 

@@ -1,8 +1,7 @@
-//! Tracks whether a replica is in contact with its group. While it is, openraft's ticks are suspended, and pollers may read it.
+//! Tracks whether a replica is in contact with its group. While it is, pollers may read it, and a leader saves heartbeats.
 //!
-//! openraft wakes each group five times per heartbeat interval to check its timeouts. A group in contact wakes once per two
-//! intervals instead, together with the node's other groups, and its leader sends a heartbeat then. Ticks resume after one
-//! missed heartbeat, which is before the leader's lease ends, so elections start no later.
+//! A leader that all followers answer turns openraft's heartbeat timer off. It sends one heartbeat per two intervals
+//! instead, together with the node's other groups. The timer resumes after one missed answer, before the lease ends.
 //!
 //! Even an idle group sends heartbeats, because openraft takes an expired lease for a lost quorum.
 
@@ -149,7 +148,7 @@ impl Group {
     }
 }
 
-/// Switches the ticks off and on until the group stops.
+/// Switches the heartbeat timer off and on, and sends the heartbeats while it is off. Runs until the group stops.
 pub(super) async fn run(
     raft: Consensus,
     contact: Arc<Contact>,
@@ -157,31 +156,29 @@ pub(super) async fn run(
     transport: Arc<dyn Transport>,
 ) {
     let metrics = raft.metrics();
-    let mut is_suspended = false;
     loop {
         timer::next_tick(contact.period).await;
-        let was_suspended = is_suspended;
-        let (leads, votes) = {
+        let saves_heartbeats = {
             let metrics = metrics.borrow_watched();
             let voters = metrics.membership_config.membership().voter_ids();
             let round_trip = voters.map(|voter| transport.round_trip(voter)).max().unwrap_or_default();
             *lock(&contact.round_trip) = round_trip;
-            // A heartbeat that waits for a slow answer is replaced at each tick, and so it extends the lease further.
-            is_suspended = contact.is_complete(&metrics) && round_trip < contact.period;
-            (metrics.state == ServerState::Leader, may_campaign(&metrics))
+            // A heartbeat that waits for a slow answer is replaced at each interval, and so it extends the lease further.
+            metrics.state == ServerState::Leader
+                && contact.is_complete(&metrics)
+                && round_trip < contact.period
         };
-        raft.runtime_config().tick(!is_suspended && (leads || votes));
-        if leads && (is_suspended || was_suspended) && switch.is_allowed() {
+
+        // Each change wakes openraft's core.
+        if raft.runtime_config().is_tick_enabled() == saves_heartbeats {
+            raft.runtime_config().tick(!saves_heartbeats);
+        }
+
+        if saves_heartbeats && switch.is_allowed() {
             *lock(&contact.triggered) = Some(Instant::now());
             if raft.trigger().heartbeat().await.is_err() {
                 return;
             }
         }
     }
-}
-
-fn may_campaign(metrics: &RaftMetrics<Types>) -> bool {
-    [&metrics.membership_config, &metrics.committed_membership_config]
-        .iter()
-        .any(|config| config.membership().voter_ids().any(|voter| voter == metrics.id))
 }

@@ -9,10 +9,9 @@ use std::{
     time::Duration,
 };
 
-use openraft::raft::VoteRequest;
 use tokio::time::Instant;
 
-use super::{Group, types::Types};
+use super::Group;
 
 /// How long a voter may take to answer. It waits for a running sync and then its own, each of up to the three seconds that
 /// count as a stall.
@@ -54,9 +53,9 @@ impl Election {
     }
 
     /// Counts an election that a timeout has started.
-    pub(super) fn on_vote_request(&self, request: &VoteRequest<Types>) {
+    pub(super) fn on_vote_request(&self, is_transfer: bool) {
         let mut history = self.history();
-        if !request.leadership_transfer && history.last().is_none_or(|last| last.elapsed() > ONE_ELECTION) {
+        if !is_transfer && history.last().is_none_or(|last| last.elapsed() > ONE_ELECTION) {
             history.push(Instant::now());
         }
     }

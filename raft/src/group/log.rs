@@ -10,7 +10,7 @@ use std::{
 use dolomedes_storage::{Error, log};
 use futures_util::{Stream, TryStreamExt, stream};
 use openraft::{
-    LogState, OptionalSend, RaftLogReader,
+    EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
 };
 use tokio::sync::oneshot;
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::{
     election::Election,
     format,
-    types::{LogEntry, LogId, Types, Vote},
+    types::{LogEntry, LogId, Proposal, Types, Vote},
 };
 
 /// A read for replication or apply stops at this size, so that it never loads the whole log.
@@ -55,6 +55,27 @@ impl GroupLog {
         stored.into_iter().map(|(index, value)| format::decode_entry(index, value).map_err(damaged)).collect()
     }
 
+    /// Purges a log that ends before the `applied` entry, as after a crash while a snapshot is installed. openraft does that only
+    /// if the log's last term is not the higher one, and would otherwise append behind a gap.
+    pub(super) fn continue_after(&self, applied: LogId) -> Result<(), Error> {
+        if self.store.last_index().is_some_and(|last| last < applied.index) {
+            self.store.purge(applied.index, &format::encode_log_id(&applied))?;
+        }
+        Ok(())
+    }
+
+    /// Reads the commands of an entry from [`Self::entries_stream`]. Any other entry is returned unchanged.
+    pub(super) fn with_commands(&self, entry: LogEntry) -> io::Result<LogEntry> {
+        if entry.payload != EntryPayload::Normal(Proposal::IN_LOG) {
+            return Ok(entry);
+        }
+        let id = entry.log_id;
+        match self.read(id.index..id.index + 1, READ_BYTES)?.pop() {
+            Some(stored) if stored.log_id == id => Ok(stored),
+            _ => Err(damaged(Error::corrupt("the log", format!("the committed entry {id} is missing")))),
+        }
+    }
+
     fn purged(&self) -> io::Result<Option<LogId>> {
         self.store.purged().map(|(_, mark)| format::decode_log_id(&mark).map_err(damaged)).transpose()
     }
@@ -68,6 +89,13 @@ pub(super) fn fatal(error: Error) -> io::Error {
 /// An error for corrupt data.
 pub(super) fn damaged(error: impl Into<Error>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error.into())
+}
+
+fn without_commands(mut entry: LogEntry) -> LogEntry {
+    if let EntryPayload::Normal(proposal) = &mut entry.payload {
+        *proposal = Proposal::IN_LOG;
+    }
+    entry
 }
 
 fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -96,6 +124,8 @@ impl RaftLogReader<Types> for GroupLog {
         self.read(start..end, READ_BYTES)
     }
 
+    /// The entries to apply, without their commands. openraft collects the whole range, and reads up to 1,024 entries
+    /// ahead whatever their size, so the state machine reads the commands itself when it gets to them.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -103,13 +133,22 @@ impl RaftLogReader<Types> for GroupLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let log = self.clone();
-        stream::try_unfold(indexes(&range), move |left| {
-            let pieces = log.read(left.clone(), READ_BYTES).map(|piece| {
-                let next = piece.last()?.log_id.index + 1;
-                Some((stream::iter(piece.into_iter().map(Ok)), next..left.end))
-            });
-            std::future::ready(pieces)
+        let (log, range) = (self.clone(), indexes(&range));
+        stream::try_unfold(range.start, move |next| {
+            let (log, range) = (log.clone(), range.clone());
+            async move {
+                if next >= range.end {
+                    return Ok(None);
+                }
+                if next > range.start {
+                    // Raft's core runs on the same few threads and has heartbeats to send.
+                    tokio::task::yield_now().await;
+                }
+                let entries = log.read(next..range.end, READ_BYTES)?;
+                let Some(last) = entries.last() else { return io::Result::Ok(None) };
+                let next = last.log_id.index + 1;
+                Ok(Some((stream::iter(entries.into_iter().map(without_commands).map(Ok)), next)))
+            }
         })
         .try_flatten()
     }

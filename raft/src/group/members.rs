@@ -234,12 +234,12 @@ impl Group {
 }
 
 fn refusal(error: ClientWriteError<Types>) -> ChangeError {
-    use openraft::errors::ChangeMembershipError::InProgress;
+    use openraft::errors::ChangeMembershipError::{InProgress, UncommittedLeaderLog};
     match error {
         ClientWriteError::ForwardToLeader(forward) => ChangeError::NotLeader { leader: forward.leader_id },
         ClientWriteError::LogEntryDiscarded(_) => ChangeError::Unknown,
         ClientWriteError::PreconditionFailed(failed) => ChangeError::Changed { detail: failed.to_string() },
-        ClientWriteError::ChangeMembershipError(error @ InProgress(_)) => {
+        ClientWriteError::ChangeMembershipError(error @ (InProgress(_) | UncommittedLeaderLog(_))) => {
             ChangeError::Changed { detail: error.to_string() }
         }
         ClientWriteError::ChangeMembershipError(error) => ChangeError::Refused { detail: error.to_string() },

@@ -29,7 +29,6 @@ pub mod snapshot;
 mod stamper;
 pub mod state;
 mod status;
-mod timeout;
 mod trim;
 pub mod types;
 mod watermark;
@@ -219,9 +218,9 @@ impl Group {
         let config = settings::settings(group, times).map_err(|error| refused(error.to_string()))?;
         let log = LogStore::open(&sync, group, LogOptions::default())?;
         let mark = GroupWatermark::open(floor, log.clone(), group)?;
-        let state = GroupState::open(engine, group, Snapshots::open(&snapshots, group)?)?;
-        let shared = state.shared();
         let log_view = self::log::GroupLog::new(log.clone());
+        let state = GroupState::open(engine, group, Snapshots::open(&snapshots, group)?, log_view.clone())?;
+        let shared = state.shared();
         let reaches_others = transport.is_some();
         let transport = transport.unwrap_or_else(|| Arc::new(network::NoPeers));
         let outdated = watch::Sender::new(Outdated::default());
@@ -299,7 +298,7 @@ impl Group {
         let watching = tokio::spawn(progress.clone().watch(raft.clone(), group));
         let inner = Inner {
             lease: times.election_max,
-            endpoint: Arc::new(Endpoint::new(peers, raft.clone(), snapshots, leadership_switch.clone())),
+            endpoint: Arc::new(Endpoint::new(peers, raft.clone(), snapshots)),
             transport,
             leader,
             outdated,

@@ -31,7 +31,7 @@ pub(crate) fn blocking_on<T: Send + 'static>(
     }
 }
 
-/// Tokio, with [`ElectionRng`] and timeouts that can be waived.
+/// Tokio, with [`ElectionRng`].
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -64,7 +64,7 @@ impl AsyncRuntime for Runtime {
     type Sleep = <Tokio as AsyncRuntime>::Sleep;
     type Instant = <Tokio as AsyncRuntime>::Instant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = super::timeout::Timeout<T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = ElectionRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
     type Watch = <Tokio as AsyncRuntime>::Watch;
@@ -91,14 +91,14 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout(duration, future).into()
+        Tokio::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout_at(deadline, future).into()
+        Tokio::timeout_at(deadline, future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

@@ -74,11 +74,11 @@ pub(super) fn settings(group: u32, times: GroupTimeouts) -> Result<Arc<Config>, 
         enable_leader_restore: Some(false),
         // Never accept that a node's log went backwards: a lost disk is a new node.
         allow_log_reversion: Some(false),
-        // A leader without a quorum pauses its heartbeats for this long, so that others can elect. This is the minimum
+        // A leader without a quorum pauses its heartbeats and appends for this long, so that others can elect. This is the minimum
         // allowed.
         quorum_loss_probe_interval: Some(millis(times.election_max) * 2),
         // An unreachable peer is retried soon, because the next quorum may need it.
-        backoff: "100ms".to_owned(),
+        backoff: Some("100ms".to_owned()),
         install_snapshot_timeout: INSTALL_MS,
         // Bounded by bytes in the log's reads.
         max_payload_entries: 512,

@@ -22,7 +22,7 @@ use super::{
     discard::{Discarded, is_discarded},
     format::Position,
     generation::{self, Source},
-    log::{damaged, fatal},
+    log::{GroupLog, damaged, fatal},
     names::Names,
     runtime::blocking,
     snapshot::{SnapshotData, Snapshots, read_position},
@@ -98,6 +98,7 @@ impl Shared {
 pub struct GroupState {
     shared: Arc<Shared>,
     position: Position,
+    log: GroupLog,
 }
 
 impl GroupState {
@@ -106,9 +107,12 @@ impl GroupState {
     ///
     /// # Errors
     /// If rows cannot be read, or are damaged.
-    pub fn open(engine: Arc<dyn Engine>, group: u32, snapshots: Snapshots) -> Result<Self> {
+    pub fn open(engine: Arc<dyn Engine>, group: u32, snapshots: Snapshots, log: GroupLog) -> Result<Self> {
         let position = read_position(&*engine, group)?;
         generation::remove_leftovers(&*engine, group, position.generation)?;
+        if let Some(applied) = position.applied {
+            log.continue_after(applied)?;
+        }
         let machine = Machine::new(group, position.generation);
         let applied = watch::Sender::new(position.applied.map_or(0, |id| id.index));
         let (names, damage) = (Names::default(), OnceLock::new());
@@ -131,7 +135,7 @@ impl GroupState {
             discarded,
         });
         fill_filter(&shared)?;
-        Ok(Self { shared, position })
+        Ok(Self { shared, position, log })
     }
 
     pub(super) fn shared(&self) -> Arc<Shared> {
@@ -247,6 +251,7 @@ impl RaftStateMachine<Types> for GroupState {
         let mut bytes = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            let entry = self.log.with_commands(entry)?;
             if let EntryPayload::Normal(proposal) = &entry.payload {
                 bytes += proposal.0.len();
             }

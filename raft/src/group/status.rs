@@ -107,7 +107,7 @@ pub(super) fn metrics(metrics: &RaftMetrics<Types>) -> GroupMetrics {
         leader: metrics.current_leader,
         leads: metrics.state == ServerState::Leader,
         voters: membership.voter_ids().collect(),
-        learners: membership.learner_ids().collect(),
+        learners: membership.non_write_voter_ids().collect(),
         joint: membership.get_joint_config().len() > 1,
         membership: metrics
             .membership_config

@@ -30,17 +30,22 @@ pub type Vote = openraft::Vote<leader_id_std::LeaderId<u64, u64>>;
 /// The voters and learners of a group.
 pub type Membership = openraft::Membership<u64, EmptyNode>;
 /// A membership and the log id of the entry that introduced it.
-pub type StoredMembership = openraft::StoredMembership<LeaderTerm, u64, EmptyNode>;
+pub type StoredMembership = openraft::StoredMembership<LeaderTerm, Membership>;
 /// A log entry.
-pub type LogEntry = openraft::Entry<LeaderTerm, EntryPayload<Proposal, u64, EmptyNode>>;
+pub type LogEntry = openraft::Entry<LeaderTerm, EntryPayload<Proposal, Membership>>;
 /// A snapshot's metadata.
-pub type SnapshotMeta = openraft::SnapshotMeta<LeaderTerm, u64, EmptyNode>;
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderTerm, Membership>;
 /// A snapshot's metadata and location.
-pub type Snapshot = openraft::Snapshot<LeaderTerm, u64, EmptyNode, super::snapshot::SnapshotData>;
+pub type Snapshot = openraft::Snapshot<LeaderTerm, Membership, super::snapshot::SnapshotData>;
 
 /// A proposed entry of the machine: the bytes of one [`crate::command::Entry`]. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);
+
+impl Proposal {
+    /// Stands for bytes that were left in the log. An encoded entry is never empty.
+    pub(super) const IN_LOG: Self = Self(Bytes::new());
+}
 
 impl fmt::Debug for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

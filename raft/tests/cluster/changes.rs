@@ -41,9 +41,9 @@ async fn a_new_node_catches_up_by_log_and_votes() {
     let seen = first.metrics().membership;
     let stale = seen.map(|id| MembershipId { index: id.index - 1, ..id });
     let error = first.change_voters((1..=4).collect(), stale).await.unwrap_err();
-    assert!(matches!(error, ChangeError::Changed { .. }), "{error}");
+    std::assert_matches!(error, ChangeError::Changed { .. }, "{error}");
     let error = first.change_voters(BTreeSet::from([1, 9]), seen).await.unwrap_err();
-    assert!(matches!(error, ChangeError::Refused { .. }), "{error}");
+    std::assert_matches!(error, ChangeError::Refused { .. }, "{error}");
     let error = cluster.group(2).change_voters((1..=4).collect(), seen).await.unwrap_err();
     assert_eq!(error, ChangeError::NotLeader { leader: Some(1) });
     first.change_voters(BTreeSet::from([1, 2, 4]), seen).await.unwrap();

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use dolomedes_raft::group::{GroupOptions, GroupTimeouts, SubmitError};
+use dolomedes_raft::group::{
+    GroupOptions, GroupTimeouts, SubmitError,
+    rpc::wire::{self, Candidacy, Request},
+    types::Vote,
+};
 use tokio::time::Instant;
 
 use super::nodes::Cluster;
@@ -50,8 +54,8 @@ async fn a_leader_that_gives_up_leadership_is_replaced_without_writes() {
     let old = cluster.group(1);
     let asking = tokio::spawn(async move {
         loop {
-            assert!(matches!(old.submit(count("n", 1)).await, Err(SubmitError::NotLeader { .. })));
-            assert!(matches!(old.linearizable().await, Err(SubmitError::NotLeader { .. })));
+            std::assert_matches!(old.submit(count("n", 1)).await, Err(SubmitError::NotLeader { .. }));
+            std::assert_matches!(old.linearizable().await, Err(SubmitError::NotLeader { .. }));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
@@ -73,7 +77,7 @@ async fn cut_off(cut: impl Fn(&Cluster)) {
     let (submitted, counted_to) = cluster.count_somehow("n", &[leader]).await;
     assert_eq!((submitted, counted_to), (1, 2), "what was not acknowledged is not there");
     let answer = pending.await;
-    assert!(matches!(answer, Err(SubmitError::Unknown | SubmitError::NotLeader { .. })), "{answer:?}");
+    std::assert_matches!(answer, Err(SubmitError::Unknown | SubmitError::NotLeader { .. }), "{answer:?}");
     cluster.net.heal();
     let leader = cluster.leader().await;
     assert_eq!(counted(&cluster.group(leader), "n").await, 2);
@@ -189,4 +193,23 @@ async fn a_crashed_node_has_its_applied_rows_again_without_a_quorum() {
     let [left, ..] = [2, 1, 3].map(|node| cluster.crash(node, |unsynced| unsynced));
     cluster.restart(2, left).await;
     assert!(cluster.rows(2, group) == rows);
+}
+
+#[test]
+fn a_transfer_ends_only_the_lease_of_the_term_before() {
+    // The bytes of 0.1.3: node 2 of group 7 asks for term 5, in a transfer.
+    let Ok((7, Request::Vote(candidacy))) = wire::decode_request(&vec![1, 2, 7, 5, 2, 0, 0, 1].into()) else {
+        panic!("not a request for a vote");
+    };
+    for (own, is_transfer, ends_lease) in [
+        (Vote::new_committed(4, 1), true, true),
+        (Vote::new_committed(4, 1), false, false),
+        (Vote::new_committed(3, 1), true, false),
+        (Vote::new_committed(5, 3), true, false),
+        (Vote::new(4, 1), true, false),
+    ] {
+        let request =
+            Candidacy { is_transfer: candidacy.is_transfer && is_transfer, ..candidacy }.for_voter(own);
+        assert_eq!(request.leadership_transfer_from, ends_lease.then_some(own), "{own}");
+    }
 }

@@ -7,4 +7,5 @@ mod discard;
 mod duplicates;
 mod elections;
 mod nodes;
+mod reads;
 mod recovery;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_netproto::peer::memory::Net;
+use dolomedes_netproto::peer::{Transport, memory::Net};
 use dolomedes_raft::group::{
     Clock, Group, GroupHandler, GroupMetrics, GroupOptions, GroupStart, SubmitError, batch_heartbeats,
 };
@@ -62,7 +62,11 @@ pub(crate) struct Cluster {
     numbers: Vec<u32>,
     nodes: BTreeMap<u64, Node>,
     sync_times: BTreeMap<u64, Arc<Mutex<Duration>>>,
+    wrap: Box<Wrap>,
 }
+
+/// Changes the transport of the node with this number.
+type Wrap = dyn Fn(u64, Arc<dyn Transport>) -> Arc<dyn Transport> + Send + Sync;
 
 pub(crate) type Row = (Family, Vec<u8>, Vec<u8>);
 
@@ -73,12 +77,25 @@ impl Cluster {
     }
 
     pub(crate) async fn of_groups(voters: u64, numbers: Vec<u32>, options: GroupOptions) -> Self {
+        Self::build(voters, numbers, options, Box::new(|_, transport| transport)).await
+    }
+
+    pub(crate) async fn with_transport(
+        voters: u64,
+        options: GroupOptions,
+        wrap: impl Fn(u64, Arc<dyn Transport>) -> Arc<dyn Transport> + Send + Sync + 'static,
+    ) -> Self {
+        Self::build(voters, vec![GROUP], options, Box::new(wrap)).await
+    }
+
+    async fn build(voters: u64, numbers: Vec<u32>, options: GroupOptions, wrap: Box<Wrap>) -> Self {
         let mut cluster = Self {
             net: Net::new(voters),
             options,
             numbers,
             nodes: BTreeMap::new(),
             sync_times: BTreeMap::new(),
+            wrap,
         };
         for node in 1..=voters {
             cluster.start(node, node == 1).await;
@@ -117,7 +134,7 @@ impl Cluster {
         }
         let watermark = Arc::new(Mutex::new(Watermark::open(watermark, node).unwrap()));
         let handler = Arc::new(GroupHandler::new());
-        let transport = batch_heartbeats(self.net.transport(node));
+        let transport = batch_heartbeats((self.wrap)(node, self.net.transport(node)));
         let mut groups = BTreeMap::new();
         for number in &self.numbers {
             let start = GroupStart {

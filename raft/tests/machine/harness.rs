@@ -150,7 +150,7 @@ impl Tables {
 
     /// The rows of a table, with `read` applied to what follows the queue's number.
     fn read<T: Ord>(&self, tag: u8, read: impl Fn(KeyReader<'_>) -> T) -> BTreeSet<T> {
-        let rows = self.rows.get(&tag).map(Vec::as_slice).unwrap_or_default();
+        let rows = self.rows.get(&tag).map_or_default(Vec::as_slice);
         rows.iter().map(|row| read(KeyReader::new(&row[21..]))).collect()
     }
 }

@@ -29,7 +29,7 @@ fn leased_messages_are_listed_with_consumer_and_idle_time() {
             more: Vec::new(),
             ttl_ms: 1_000,
         };
-        assert!(matches!(node.run(100 * worker, claim), Reply::Claimed(_)));
+        std::assert_matches!(node.run(100 * worker, claim), Reply::Claimed(_));
     }
     let told = |node: &Node| {
         let pending = node.state().pending(queue, None, usize::MAX).unwrap();

@@ -144,7 +144,7 @@ pub(super) fn command(word: &str, words: &mut Words<'_>) -> Command {
                 "access" => TokenKind::Access,
                 other => panic!("a token for {other}"),
             },
-            label: words.option("label").map(text).unwrap_or_default(),
+            label: words.option("label").map_or_default(text),
         },
         "revoke" => Command::RevokeToken { hash: hash(words.number()) },
         "voters" => Command::SetVoters {

@@ -111,8 +111,8 @@ fn an_end_holds_only_if_nothing_has_happened_since_the_first_pass() {
     job.run("put job/q#1 TWO/x#1");
     assert_eq!((job.info("job/q#1").state, job.info("job/q#1").counters.accepted), (QueueState::Running, 0));
     job.run(FORWARD);
-    assert!(matches!(job.repeat(end), Reply::Refused(_)));
-    assert!(matches!(job.run("shards job/q#2 end").1, Reply::Refused(_)));
+    std::assert_matches!(job.repeat(end), Reply::Refused(_));
+    std::assert_matches!(job.run("shards job/q#2 end").1, Reply::Refused(_));
     job.run("shards job/q record");
     assert_eq!(job.info("job/q").counters.ready, 1);
 }
@@ -129,8 +129,9 @@ fn a_reference_from_another_shard_counts_once_however_often_it_is_delivered() {
 
     job.run("rounds job/q refresh\nshards job/q#1 configure");
     job.visit("job/q#1", 3, "memory:no-redirect");
-    assert!(
-        matches!(job.run("shards job/q#2 deliver 1").1, Reply::Refused(_)),
+    std::assert_matches!(
+        job.run("shards job/q#2 deliver 1").1,
+        Reply::Refused(_),
         "it is still in the last round"
     );
     job.run(&format!("shards job/q#2 configure\n{FORWARD}"));
@@ -157,7 +158,7 @@ fn late_settings_change_nothing_and_a_later_job_replaces_the_shard() {
     job.repeat(paused.clone());
     assert_eq!(job.info("job/q#1").state, QueueState::Running);
     job.run("drop job/q\nshards job/q create\nshards job/q#1 configure");
-    assert!(matches!(job.repeat(paused), Reply::Refused(_)));
+    std::assert_matches!(job.repeat(paused), Reply::Refused(_));
     assert_eq!(job.info("job/q#1").counters.accepted, 0);
 }
 

@@ -115,7 +115,7 @@ fn recurring(payload: &Bytes, hints: &str) -> Recurring {
         subject: hint(hints, "subject").map(|it| number::<u128>(it).into()),
         rank: hint(hints, "rank").map_or(0, number),
         modified_ms: hint(hints, "modified").map_or(0, number),
-        memory: hint(hints, "memory").map(owned).unwrap_or_default(),
+        memory: hint(hints, "memory").map_or_default(owned),
         ..Recurring::wrap(payload)
     }
 }
@@ -253,7 +253,7 @@ impl Scenario {
             "create" => Command::CreateQueue {
                 name: String::from_utf8(owned(words.next()).to_vec()).unwrap(),
                 config: self.config(config(), words),
-                spec: words.option("spec").map(owned).unwrap_or_default(),
+                spec: words.option("spec").map_or_default(owned),
             },
             "configure" => {
                 let queue = self.queue(words.next());

@@ -108,7 +108,7 @@ mod tests {
         for bit in 0..frame.len() * 8 {
             let mut bad = frame.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(open(Family::Log, &key, bad), Err(Error::Corrupt { .. })), "bit {bit}");
+            std::assert_matches!(open(Family::Log, &key, bad), Err(Error::Corrupt { .. }), "bit {bit}");
         }
         for cut in 0..frame.len() {
             assert!(open(Family::Log, &key, frame[..cut].to_vec()).is_err(), "cut at {cut}");
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn a_frame_in_a_wrong_place_is_noticed() {
         let frame = seal(&entry_key(7, 42), b"payload");
-        assert!(matches!(open(Family::Log, &entry_key(7, 43), frame), Err(Error::Corrupt { .. })));
+        std::assert_matches!(open(Family::Log, &entry_key(7, 43), frame), Err(Error::Corrupt { .. }));
     }
 
     #[test]
@@ -127,6 +127,6 @@ mod tests {
         let mut frame = checksum(&key, 9, b"x").to_le_bytes().to_vec();
         frame.extend_from_slice(b"\x09x");
         let error = open(Family::Log, &key, frame).unwrap_err();
-        assert!(matches!(error, Error::UnknownFormat { found: 9, known: 1, .. }), "{error}");
+        std::assert_matches!(error, Error::UnknownFormat { found: 9, known: 1, .. }, "{error}");
     }
 }

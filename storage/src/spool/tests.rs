@@ -85,8 +85,9 @@ fn whole_segments_are_released_and_numbering_continues() {
     assert!(!spool.is_full());
     let first = reader.first_seq();
     assert!(first > 1 && first <= last - 2);
-    assert!(
-        matches!(reader.read(1, u64::MAX, 10), Err(Error::Corrupt { .. })),
+    std::assert_matches!(
+        reader.read(1, u64::MAX, 10),
+        Err(Error::Corrupt { .. }),
         "released records are not an empty answer"
     );
     assert_eq!(reader.read(first, u64::MAX, 10).unwrap()[0].seq, first);
@@ -160,7 +161,7 @@ fn damage_in_an_older_segment_and_a_missing_segment_are_found() {
     let files = fill(dir.path());
     let bytes = fs::metadata(&files[1]).unwrap().len();
     OpenOptions::new().write(true).open(&files[1]).unwrap().set_len(bytes - 1).unwrap();
-    assert!(matches!(Spool::open(dir.path(), SMALL), Err(Error::Corrupt { .. })));
+    std::assert_matches!(Spool::open(dir.path(), SMALL), Err(Error::Corrupt { .. }));
 
     let dir = TempDir::new().unwrap();
     fs::remove_file(&fill(dir.path())[1]).unwrap();
@@ -173,7 +174,7 @@ fn a_newer_format_is_refused_by_name() {
     let dir = TempDir::new().unwrap();
     overwrite(&three_records(dir.path()), 8, &[2]);
     let error = Spool::open(dir.path(), SMALL).unwrap_err();
-    assert!(matches!(error, Error::UnknownFormat { found: 2, known: 1, .. }), "{error}");
+    std::assert_matches!(error, Error::UnknownFormat { found: 2, known: 1, .. }, "{error}");
 }
 
 #[test]

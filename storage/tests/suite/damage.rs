@@ -164,7 +164,7 @@ fn a_second_opener_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let _first = open(dir.path()).unwrap();
     let error = open(dir.path()).err().unwrap();
-    assert!(matches!(error, Error::InUse { .. }), "{error}");
+    std::assert_matches!(error, Error::InUse { .. }, "{error}");
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn damaged_identities_are_refused() {
     for case in cases {
         fs::write(&path, &case).unwrap();
         let error = DataDir::open(root.path()).unwrap_err();
-        assert!(matches!(error, Error::Corrupt { .. }), "{error} for {case:?}");
+        std::assert_matches!(error, Error::Corrupt { .. }, "{error} for {case:?}");
     }
     fs::write(&path, good).unwrap();
     DataDir::open(root.path()).unwrap();
@@ -69,7 +69,7 @@ fn data_without_an_identity_are_refused() {
     drop(dir);
     fs::remove_file(root.path().join("IDENTITY")).unwrap();
     let error = DataDir::open(root.path()).unwrap_err();
-    assert!(matches!(error, Error::Corrupt { .. }), "{error}");
+    std::assert_matches!(error, Error::Corrupt { .. }, "{error}");
 }
 
 #[test]

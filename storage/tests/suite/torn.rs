@@ -70,7 +70,7 @@ fn assert_refused(dir: &Path, culprit: &Path) -> String {
             .collect()
     };
     let before = contents();
-    assert!(matches!(open(dir), Err(Error::Corrupt { .. })));
+    std::assert_matches!(open(dir).map(drop), Err(Error::Corrupt { .. }));
     let error = open(dir).err().unwrap().to_string();
     assert!(error.contains(culprit.to_str().unwrap()), "{error}");
     assert!(contents() == before, "the directory has changed");

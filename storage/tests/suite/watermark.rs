@@ -59,7 +59,7 @@ fn damaged_watermarks_are_refused() {
     let path = root.path().join("FLOOR");
     let refused = |why: &str| {
         let error = Watermark::open(&path, 7).unwrap_err();
-        assert!(matches!(error, Error::Corrupt { .. }), "{why}: {error}");
+        std::assert_matches!(error, Error::Corrupt { .. }, "{why}: {error}");
     };
     refused("missing");
     for garbage in [&b""[..], b"garbage", &[0xff; 20_000], &[0; 20_000]] {

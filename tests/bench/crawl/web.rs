@@ -89,7 +89,7 @@ pub(crate) fn url(host: u32, page: u32, port: u16) -> String {
 
 /// The page number in the path of a [`url`].
 pub(crate) fn page_of(path: &str) -> Option<u32> {
-    let name = path.strip_prefix("/pages/")?.strip_suffix(".html")?;
+    let name = path.strip_circumfix("/pages/", ".html")?;
     name.bytes()
         .try_fold(0_u32, |page, letter| page.checked_mul(10)?.checked_add(letter.checked_sub(b'k')?.into()))
 }

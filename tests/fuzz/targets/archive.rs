@@ -14,5 +14,5 @@ pub(crate) fn pack(parts: &[u8]) -> Vec<u8> {
             archive.write_all(&part[end + 1..]).unwrap();
         }
     }
-    archive.finish().map(Cursor::into_inner).unwrap_or_default()
+    archive.finish().map_or_default(Cursor::into_inner)
 }

@@ -17,6 +17,6 @@ libfuzzer_sys::fuzz_target!(|body: &[u8]| {
         assert!(filled.is_ascii() && filled.split('&').any(|field| field == "user=a%26b"), "{filled}");
     }
     for planned in page::extract(&RULES, "text/html", body).requests {
-        assert!(matches!(planned.url.scheme(), "http" | "https"));
+        std::assert_matches!(planned.url.scheme(), "http" | "https");
     }
 });

@@ -245,7 +245,7 @@ fn a_removed_node_exits_permanently_and_a_spare_replaces_it() {
     let status = cluster.status().unwrap();
     let role = |node: u64| {
         let nodes = status["nodes"].as_array().cloned().unwrap_or_default();
-        nodes.iter().find(|found| found["id"] == node).map(|found| found["role"].clone()).unwrap_or_default()
+        nodes.iter().find(|found| found["id"] == node).map_or_default(|found| found["role"].clone())
     };
     let leader = cluster.nodes[cluster.leader(0)].id;
     let voter = cluster.nodes.iter().position(|node| role(node.id) == "voter" && node.id != leader).unwrap();

@@ -174,7 +174,7 @@ fn checkpoints_are_set_by_version_and_keep_their_history() {
         assert_eq!(gone, 1);
         assert!(client.get_key("nothing").await.unwrap().is_none());
         let error = client.set_checkpoint("", Some("x".into()), None, 1, None).await.unwrap_err();
-        assert!(matches!(error, ClientError::Refused(_)), "{error}");
+        std::assert_matches!(error, ClientError::Refused(_), "{error}");
     });
 }
 

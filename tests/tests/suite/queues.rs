@@ -523,7 +523,7 @@ fn a_batch_that_is_too_large_is_refused_at_once() {
     };
     let answer = runtime().block_on(put);
     let says = |status: &tonic::Status| status.message().contains("too large");
-    assert!(matches!(&answer, Err(ClientError::Refused(status)) if says(status)), "{answer:?}");
+    std::assert_matches!(&answer, Err(ClientError::Refused(status)) if says(status), "{answer:?}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn blocks(markdown: &str, language: &str) -> Vec<Block> {
             continue;
         };
         let body = lines.by_ref().map(|(text, _)| text).take_while(|text| text.trim() != "```");
-        let code = body.flat_map(|text| [text.strip_prefix(indent).unwrap_or(text), "\n"]).collect();
+        let code = body.flat_map(|text| [text.trim_prefix(indent), "\n"]).collect();
         if tag.trim() == language {
             found.push(Block { line, code });
         }

@@ -136,7 +136,7 @@ pub fn plans() -> Result<Vec<Plan>, String> {
 /// If the file is unreadable or invalid. The message says where.
 pub fn read(path: &Path) -> Result<Plan, String> {
     let text = read_text(path)?;
-    let name = path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
+    let name = path.file_stem().map_or_default(|stem| stem.to_string_lossy().into_owned());
     parse(&name, &text).map_err(|error| format!("`{}`: {error}", path.display()))
 }
 

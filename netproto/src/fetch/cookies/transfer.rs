@@ -81,7 +81,7 @@ impl CookieJar {
         let mut export = Vec::new();
         for (_, line) in lines {
             if export.len() + line.len() < MAX_EXPORT_BYTES {
-                export.extend(line.bytes().chain([b'\n']));
+                export.extend(line.bytes().chain(*b"\n"));
             }
         }
         export
@@ -105,7 +105,7 @@ impl CookieJar {
             if let Ok(cookie) = Cookie::try_from_raw_cookie(&raw, &url)
                 && let Some(line) = line(changed.saturating_add(1), &cookie)
             {
-                deletions.extend(line.bytes().chain([b'\n']));
+                deletions.extend(line.bytes().chain(*b"\n"));
             }
         }
         deletions

@@ -1,5 +1,5 @@
 //! Wraps the QUIC backend of `h3`, so that all it reads is bounded: responses pass [`Frames`], and the server's own
-//! streams have a byte budget.
+//! streams have a byte budget and pass [`GoAways`].
 
 use std::task::{Context, Poll, ready};
 
@@ -9,8 +9,10 @@ use h3::quic::{
     Connection, ConnectionErrorIncoming, OpenStreams, RecvStream, SendStream, StreamErrorIncoming, StreamId,
     WriteBuf,
 };
+use tokio::sync::watch;
 
 use super::frames::{Frames, Violation};
+use super::goaway::GoAways;
 
 /// Bytes read from a unidirectional stream in its lifetime. The control stream needs a few dozen.
 const MAX_CONTROL_BYTES: usize = 16 * 1024;
@@ -19,22 +21,26 @@ type Polled<T> = Poll<Result<T, StreamErrorIncoming>>;
 
 /// A connection, or a handle that opens streams on it.
 #[derive(Clone)]
-pub(super) struct Bounded<T>(pub(super) T);
+pub(super) struct Bounded<T> {
+    pub(super) inner: T,
+    /// The lowest stream id that the server has declined with GOAWAY.
+    pub(super) declined_from: watch::Sender<u64>,
+}
 
 impl<T: OpenStreams<Bytes, BidiStream = h3_quinn::BidiStream<Bytes>>> OpenStreams<Bytes> for Bounded<T> {
     type BidiStream = Stream<T::BidiStream>;
     type SendStream = T::SendStream;
 
     fn poll_open_bidi(&mut self, cx: &mut Context<'_>) -> Polled<Self::BidiStream> {
-        self.0.poll_open_bidi(cx).map_ok(|stream| Stream::new(stream, Bound::Frames(Frames::default())))
+        self.inner.poll_open_bidi(cx).map_ok(|stream| Stream::new(stream, Bound::Frames(Frames::default())))
     }
 
     fn poll_open_send(&mut self, cx: &mut Context<'_>) -> Polled<Self::SendStream> {
-        self.0.poll_open_send(cx)
+        self.inner.poll_open_send(cx)
     }
 
     fn close(&mut self, code: Code, reason: &[u8]) {
-        self.0.close(code, reason);
+        self.inner.close(code, reason);
     }
 }
 
@@ -46,40 +52,43 @@ impl Connection<Bytes> for Bounded<h3_quinn::Connection> {
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Self::RecvStream, ConnectionErrorIncoming>> {
-        Connection::<Bytes>::poll_accept_recv(&mut self.0, cx)
-            .map_ok(|stream| Stream::new(stream, Bound::Budget(MAX_CONTROL_BYTES)))
+        Connection::<Bytes>::poll_accept_recv(&mut self.inner, cx)
+            .map_ok(|stream| Stream::new(stream, self.budget(MAX_CONTROL_BYTES)))
     }
 
     fn poll_accept_bidi(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Self::BidiStream, ConnectionErrorIncoming>> {
-        Connection::<Bytes>::poll_accept_bidi(&mut self.0, cx)
-            .map_ok(|stream| Stream::new(stream, Bound::Budget(0)))
+        Connection::<Bytes>::poll_accept_bidi(&mut self.inner, cx)
+            .map_ok(|stream| Stream::new(stream, self.budget(0)))
     }
 
     fn opener(&self) -> Self::OpenStreams {
-        Bounded(Connection::<Bytes>::opener(&self.0))
+        Bounded { inner: Connection::<Bytes>::opener(&self.inner), declined_from: self.declined_from.clone() }
+    }
+}
+
+impl<T> Bounded<T> {
+    fn budget(&self, left: usize) -> Bound {
+        Bound::Budget { left, goaways: GoAways::default(), declined_from: self.declined_from.clone() }
     }
 }
 
 enum Bound {
     Frames(Frames),
-    Budget(usize),
+    Budget { left: usize, goaways: GoAways, declined_from: watch::Sender<u64> },
 }
 
 pub(super) struct Stream<S> {
     inner: S,
     bound: Bound,
     unread: Bytes,
-    id: StreamId,
-    /// While a read is pending, `h3-quinn` 0.0.10 panics in `recv_id` and `stop_sending`.
-    reading: bool,
 }
 
-impl<S: RecvStream> Stream<S> {
+impl<S> Stream<S> {
     fn new(inner: S, bound: Bound) -> Self {
-        Self { id: inner.recv_id(), inner, bound, unread: Bytes::new(), reading: false }
+        Self { inner, bound, unread: Bytes::new() }
     }
 }
 
@@ -94,31 +103,29 @@ impl<S: RecvStream<Buf = Bytes>> RecvStream for Stream<S> {
             {
                 return Poll::Ready(Ok(Some(chunk)));
             }
-            let polled = self.inner.poll_data(cx);
-            self.reading = polled.is_pending();
-            match (&mut self.bound, ready!(polled)?) {
+            match (&mut self.bound, ready!(self.inner.poll_data(cx))?) {
                 (Bound::Frames(_), Some(chunk)) => self.unread = chunk,
                 (Bound::Frames(frames), None) => {
                     return Poll::Ready(frames.end().map(|()| None).map_err(fail));
                 }
-                (Bound::Budget(left), Some(chunk)) => {
+                (Bound::Budget { left, goaways, declined_from }, Some(chunk)) => {
                     *left = left.checked_sub(chunk.len()).ok_or_else(|| fail(Violation::Flood))?;
+                    if let Some(id) = goaways.read(&chunk) {
+                        declined_from.send_modify(|first| *first = id.min(*first));
+                    }
                     return Poll::Ready(Ok(Some(Bytes::copy_from_slice(&chunk))));
                 }
-                (Bound::Budget(_), None) => return Poll::Ready(Ok(None)),
+                (Bound::Budget { .. }, None) => return Poll::Ready(Ok(None)),
             }
         }
     }
 
     fn stop_sending(&mut self, code: u64) {
-        // Otherwise dropping the stream stops it.
-        if !self.reading {
-            self.inner.stop_sending(code);
-        }
+        self.inner.stop_sending(code);
     }
 
     fn recv_id(&self) -> StreamId {
-        self.id
+        self.inner.recv_id()
     }
 }
 
@@ -140,6 +147,6 @@ impl<S: SendStream<Bytes>> SendStream<Bytes> for Stream<S> {
     }
 
     fn send_id(&self) -> StreamId {
-        self.id
+        self.inner.send_id()
     }
 }

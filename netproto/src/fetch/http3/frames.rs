@@ -1,6 +1,6 @@
 //! Filters the frames of a response stream before `h3` reads them. Pure.
 //!
-//! `h3` 0.0.8 buffers any frame but DATA up to its declared length, and reads ahead without bound when a chunk holds
+//! `h3` buffers any frame but DATA up to its declared length, and reads ahead without bound when a chunk holds
 //! several frames. It takes an empty DATA frame, or a stream that ends inside one, for the end of the body. So it gets
 //! chunks that never span frames, HEADERS of bounded size, and neither empty nor unknown frames.
 
@@ -92,7 +92,7 @@ impl Frames {
 }
 
 /// Takes a variable-length integer (RFC 9000 16), if all of it is there.
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
+pub(super) fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let length = 1_usize << (bytes.first()? >> 6);
     Some(bytes.try_get_uint(length).ok()? & (u64::MAX >> (66 - 8 * length)))
 }

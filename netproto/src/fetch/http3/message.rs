@@ -57,8 +57,13 @@ impl Message {
     }
 
     pub(super) async fn response_head(&mut self) -> Result<Parts, Fault> {
+        let id = self.stream.id();
         for _ in 0..=MAX_INTERIM {
-            let response = self.stream.recv_response().await.map_err(|error| self.session.fault(&error))?;
+            let response = tokio::select! {
+                biased;
+                response = self.stream.recv_response() => response.map_err(|error| self.session.fault(&error))?,
+                fault = self.session.declined(id) => return Err(fault),
+            };
             let (head, ()) = response.into_parts();
             if !head.status.is_informational() {
                 self.bodiless |= matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);

@@ -15,6 +15,7 @@ mod discovery;
 mod endpoint;
 mod fault;
 mod frames;
+mod goaway;
 mod message;
 mod origins;
 mod session;

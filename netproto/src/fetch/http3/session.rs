@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use h3::ConnectionState as _;
 use h3::error::{Code, StreamError};
+use h3::quic::StreamId;
 use quinn::VarInt;
+use tokio::sync::watch;
 
 use super::bounded::Bounded;
 use super::fault::{Cause, Fault};
@@ -24,6 +26,8 @@ pub(super) type Driver = h3::client::Connection<Bounded<h3_quinn::Connection>, B
 pub(super) struct Session {
     pub(super) quic: quinn::Connection,
     pub(super) sender: h3::client::SendRequest<Bounded<h3_quinn::OpenStreams>, Bytes>,
+    /// The lowest stream id that the server has declined with GOAWAY.
+    declined_from: watch::Sender<u64>,
     /// Each request in flight holds a clone.
     in_flight: Arc<()>,
     /// A request has started since the last tick.
@@ -36,13 +40,21 @@ impl Session {
     pub(super) async fn start(quic: quinn::Connection) -> Result<(Arc<Self>, Driver), Fault> {
         let mut builder = h3::client::builder();
         builder.max_field_section_size(MAX_HEADER_LIST.into()).send_grease(false);
-        let built = builder.build(Bounded(h3_quinn::Connection::new(quic.clone()))).await;
+        let declined_from = watch::Sender::new(u64::MAX);
+        let inner = h3_quinn::Connection::new(quic.clone());
+        let built = builder.build(Bounded { inner, declined_from: declined_from.clone() }).await;
         let (driver, sender) = built.map_err(|error| match quic.close_reason() {
             Some(reason) => Fault::of_close(&reason),
             None => Fault::new(FailureKind::Protocol, error),
         })?;
-        let session =
-            Self { quic, sender, in_flight: Arc::default(), used: false.into(), closed: OnceLock::new() };
+        let session = Self {
+            quic,
+            sender,
+            declined_from,
+            in_flight: Arc::default(),
+            used: false.into(),
+            closed: OnceLock::new(),
+        };
         Ok((Arc::new(session), driver))
     }
 
@@ -59,6 +71,13 @@ impl Session {
     /// Lets the requests in flight finish, and sends later ones to a new connection.
     pub(super) fn retire(&self) {
         self.sender.set_closing();
+    }
+
+    /// Resolves once the server has said that it will not process the request on `stream`.
+    pub(super) async fn declined(&self, stream: StreamId) -> Fault {
+        // This session holds a sender, so the channel stays open.
+        let _ = self.declined_from.subscribe().wait_for(|first| stream.into_inner() >= *first).await;
+        Fault::declined("the server is closing the connection (GOAWAY)")
     }
 
     pub(super) fn fault(&self, error: &StreamError) -> Fault {

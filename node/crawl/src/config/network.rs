@@ -80,7 +80,7 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
         };
         http::HeaderName::try_from(name.trim())
             .with_context(|| format!("--header number {number} has no header name before its colon"))?;
-        http::HeaderValue::try_from(value.trim())
+        http::HeaderValue::from_bytes(value.trim().as_bytes())
             .with_context(|| format!("--header `{name}`: the value contains a control character"))?;
         headers.push((name.trim().to_owned(), value.trim().to_owned()));
     }

@@ -1,5 +1,6 @@
 //! What `check` and `download` need of a crawl beyond its options.
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_sink::record::StoredFile;
 use url::Url;
 
@@ -22,7 +23,7 @@ impl Preset {
         match self {
             Self::Check => true,
             Self::Copy => false,
-            Self::Files(types) => Url::parse(link)
+            Self::Files(types) => Url::parse_as_written(link)
                 .ok()
                 .and_then(|url| StoredFile::extension_named(&url, None))
                 .is_some_and(|it| types.contains(&it)),

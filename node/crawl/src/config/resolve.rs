@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_items::RuleVersion;
 use dolomedes_netproto::fetch::AddressLimit;
 use dolomedes_options::{
@@ -215,7 +216,7 @@ pub fn seed(text: &str) -> anyhow::Result<Url> {
     let shown = || redact::excerpt(text);
     let has_scheme = trimmed.split_once("://").is_some_and(|(scheme, _)| !scheme.contains(['/', '?', '#']));
     let full = if has_scheme { trimmed.to_owned() } else { format!("https://{trimmed}") };
-    let url = Url::parse(&full).with_context(|| format!("`{}` is not a URL", shown()))?;
+    let url = Url::parse_as_written(&full).with_context(|| format!("`{}` is not a URL", shown()))?;
     ensure!(
         matches!(url.scheme(), "http" | "https"),
         "`{}` has scheme `{}`; only http and https can be crawled",

@@ -202,8 +202,8 @@ mod tests {
             let mut stored = first.job.clone();
             assert_eq!([stored.begin_run(&first), stored.begin_run(&first)], [[""; 0]; 2]);
             let said = match stored.check_resumable(&second.job) {
-                Err(error) => Some(error.to_string()).filter(|_| matches!(class, Refused(_))),
-                Ok(()) => Some(stored.begin_run(&second).concat()).filter(|_| matches!(class, Warns(_))),
+                Err(error) => matches!(class, Refused(_)).then(|| error.to_string()),
+                Ok(()) => matches!(class, Warns(_)).then(|| stored.begin_run(&second).concat()),
             };
             assert!(said.is_some_and(|said| said.contains(&format!("--{}", flags[0]))), "{flags:?}");
         }

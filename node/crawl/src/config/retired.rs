@@ -1,7 +1,7 @@
 //! The sites that a crawl has had, and must not request any more. A core.
 
 use dolomedes_document::url::{
-    CanonicalRules, canonical,
+    AsWritten as _, CanonicalRules, canonical,
     host_key::www_twin,
     scope::{Scope, ScopeKind},
 };
@@ -62,7 +62,9 @@ fn with_twins(seeds: &[String]) -> Vec<Url> {
 
 /// Adds the directory of a removed seed to a list of them. It has neither the seed's credentials nor its query.
 pub fn retire(removed: &mut Vec<String>, seed: &str) {
-    let Ok(mut directory) = Url::parse(seed).and_then(|seed| seed.join("./")) else { return };
+    let Ok(mut directory) = Url::parse_as_written(seed).and_then(|seed| seed.join_as_written("./")) else {
+        return;
+    };
     // Both fail only for a URL without a host.
     let _ = (directory.set_username(""), directory.set_password(None));
     if !removed.iter().any(|known| known == directory.as_str()) {
@@ -72,10 +74,13 @@ pub fn retire(removed: &mut Vec<String>, seed: &str) {
 
 /// Whether the patterns exclude a seed together with the rest of its host.
 pub fn is_wholly_excluded(seed: &str, patterns: &[String]) -> bool {
-    let (Ok(seed), Ok(scope)) = (Url::parse(seed), Scope::new(ScopeKind::Any, &[], &[], patterns)) else {
+    let (Ok(seed), Ok(scope)) = (Url::parse_as_written(seed), Scope::new(ScopeKind::Any, &[], &[], patterns))
+    else {
         return false;
     };
-    ["", "/", "/robots.txt"].iter().all(|path| seed.join(path).is_ok_and(|url| scope.is_excluded(&url)))
+    ["", "/", "/robots.txt"]
+        .iter()
+        .all(|path| seed.join_as_written(path).is_ok_and(|url| scope.is_excluded(&url)))
 }
 
 #[cfg(test)]

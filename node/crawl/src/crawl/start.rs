@@ -37,7 +37,7 @@ pub(super) fn roots(rules: &RuleSet, today: Option<NaiveDate>) -> BTreeSet<Strin
 /// The same for the text of rules, on a day that stands for any.
 pub fn directories(rules: Option<&str>) -> BTreeSet<String> {
     let rules = rules.and_then(|text| RuleSet::parse(text).ok());
-    rules.map(|rules| roots(&rules, Some(NaiveDate::default()))).unwrap_or_default()
+    rules.map_or_default(|rules| roots(&rules, Some(NaiveDate::default())))
 }
 
 pub(super) async fn add(

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use dolomedes_document::url::AsWritten as _;
 use url::{Position, Url};
 
 /// The first stored seed of each site.
@@ -11,7 +12,7 @@ pub(super) struct SeedOrigins(HashMap<String, Url>);
 impl SeedOrigins {
     pub(super) fn new(seeds: &[String]) -> Self {
         let mut origins = HashMap::new();
-        for seed in seeds.iter().flat_map(|seed| Url::parse(seed)) {
+        for seed in seeds.iter().flat_map(|seed| Url::parse_as_written(seed)) {
             origins.entry(site(&seed).to_owned()).or_insert(seed);
         }
         Self(origins)
@@ -25,7 +26,7 @@ impl SeedOrigins {
 /// The host without `www.`, and the port unless it is the default.
 fn site(url: &Url) -> &str {
     let host = &url[Position::BeforeHost..Position::AfterPort];
-    host.strip_prefix("www.").unwrap_or(host)
+    host.trim_prefix("www.")
 }
 
 /// `url` with the scheme and host of `origin`, if the two are on one site.
@@ -34,7 +35,7 @@ pub(super) fn onto(origin: &Url, url: &Url) -> Option<Url> {
         return None;
     }
     let host = &origin[Position::BeforeHost..Position::AfterPort];
-    Url::parse(&format!("{}://{host}{}", origin.scheme(), &url[Position::BeforePath..])).ok()
+    Url::parse_as_written(&format!("{}://{host}{}", origin.scheme(), &url[Position::BeforePath..])).ok()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Bound};
 
+use dolomedes_document::url::AsWritten as _;
 use url::{Position, Url};
 
 /// The directories of a job's stored seeds, each with its host.
@@ -10,7 +11,7 @@ pub(crate) struct SeedDirectories(BTreeSet<String>);
 
 impl SeedDirectories {
     pub(crate) fn new(seeds: &[String]) -> Self {
-        Self(seeds.iter().flat_map(|seed| Url::parse(seed)).map(|seed| key(&seed)).collect())
+        Self(seeds.iter().flat_map(|seed| Url::parse_as_written(seed)).map(|seed| key(&seed)).collect())
     }
 
     /// Whether the directory of `target` is above that of a seed, so that a redirect to it would widen the scope.
@@ -29,7 +30,7 @@ pub(crate) fn is_below(url: &Url, path: &str) -> bool {
 
 fn key(url: &Url) -> String {
     let host = &url[Position::BeforeHost..Position::AfterPort];
-    format!("{}{}", host.strip_prefix("www.").unwrap_or(host), directory(url))
+    format!("{}{}", host.trim_prefix("www."), directory(url))
 }
 
 fn directory(url: &Url) -> &str {
@@ -42,7 +43,7 @@ pub(crate) fn below(target: &Url) -> Option<Url> {
     if target.path().ends_with('/') {
         return None;
     }
-    Url::parse(&format!("{}/", &target[..Position::AfterPath])).ok()
+    Url::parse_as_written(&format!("{}/", &target[..Position::AfterPath])).ok()
 }
 
 /// The warning for a seed that names a section without its last slash. `redirect` is where the seed redirects.

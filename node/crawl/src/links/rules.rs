@@ -11,6 +11,7 @@ use std::sync::{
 use dolomedes_document::{
     trap::{Detector, TrapRules},
     url::{
+        AsWritten as _,
         canonical::{self, CanonicalError, CanonicalRules},
         fingerprint::fingerprint,
         host_key::{host_key, www_twin},
@@ -183,10 +184,14 @@ impl LinkRules {
             retired: Arc::new(Retired::new(job.scope, &job.history.retired, &job.seeds)),
             seed_origins: job.fold_twins.then(|| SeedOrigins::new(&job.seeds)),
             seed_directories: (job.scope == ScopeKind::Prefix).then(|| SeedDirectories::new(&job.seeds)),
-            front_pages: (job.seeds.iter().flat_map(|seed| Url::parse(seed)).filter(is_front_page))
-                .flat_map(|seed| [www_twin(&seed), Some(seed)])
-                .filter_map(|seed| Some(host_key(&seed?).into_owned()))
-                .collect(),
+            front_pages: (job
+                .seeds
+                .iter()
+                .flat_map(|seed| Url::parse_as_written(seed))
+                .filter(is_front_page))
+            .flat_map(|seed| [www_twin(&seed), Some(seed)])
+            .filter_map(|seed| Some(host_key(&seed?).into_owned()))
+            .collect(),
             hsts: Hsts::default(),
             traps: config.run.traps.then(|| Detector::new(TrapRules::new(year))),
             max_depth: job.max_depth,
@@ -231,7 +236,7 @@ impl LinkRules {
     pub(crate) fn parse(&self, link: &str) -> Result<Url, CanonicalError> {
         let url = canonical::parse(link, &self.canonical)?;
         match self.renders && link.contains('#') {
-            true => Url::parse(link).map_or(Ok(url), |link| self.page_url(link)),
+            true => Url::parse_as_written(link).map_or(Ok(url), |link| self.page_url(link)),
             false => Ok(url),
         }
     }
@@ -374,7 +379,7 @@ impl LinkRules {
     pub(crate) fn seed(&self, seed: &str) -> Result<NewMessage, CanonicalError> {
         let url = canonical::parse(seed, &self.canonical)?;
         crate::seeds::spelled_message(
-            Url::parse(seed).unwrap_or(url),
+            Url::parse_as_written(seed).unwrap_or(url),
             &self.canonical,
             self.hash_seed,
             self.has_rounds,

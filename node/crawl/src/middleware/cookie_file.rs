@@ -21,7 +21,7 @@ impl CookieFile {
         let mut domains = HashMap::<String, String>::new();
         for (line, number) in text.lines().zip(1..) {
             let line = line.trim_start();
-            let line = line.strip_prefix("#HttpOnly_").unwrap_or(line);
+            let line = line.trim_prefix("#HttpOnly_");
             if line.is_empty() || line.starts_with('#') || line == "\u{1a}" {
                 continue;
             }

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use dolomedes_document::url::AsWritten as _;
 use http::{HeaderMap, HeaderValue, header};
 use serde::Deserialize;
 use url::{Position, Url};
@@ -74,7 +75,8 @@ impl RefererPolicy {
 
 impl Middleware for RefererPolicy {
     fn handle<'a>(&'a self, mut call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
-        match call.referrer.and_then(|from| self.value(&Url::parse(from).ok()?, &call.request.url)) {
+        match call.referrer.and_then(|from| self.value(&Url::parse_as_written(from).ok()?, &call.request.url))
+        {
             Some(value) => call.request.headers.insert(header::REFERER, value),
             None => call.request.headers.remove(header::REFERER),
         };

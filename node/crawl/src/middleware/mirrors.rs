@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use dolomedes_document::url::AsWritten as _;
 use http::header;
 use tokio::time::Instant;
 use url::{Position, Url};
@@ -137,7 +138,7 @@ async fn from_mirror<'a>(base: &Url, call: &Call<'a>, next: Next<'a>) -> Reply {
     if let Ok(response) = &mut reply.result {
         response.headers.remove(header::STRICT_TRANSPORT_SECURITY);
         let location = response.headers.get(header::LOCATION).and_then(|value| {
-            let target = url.join(std::str::from_utf8(value.as_bytes()).ok()?).ok()?;
+            let target = url.join_as_written(std::str::from_utf8(value.as_bytes()).ok()?).ok()?;
             let rest = target.as_str().strip_prefix(base.as_str())?;
             format!("{}/{rest}", &original[..Position::BeforePath]).try_into().ok()
         });

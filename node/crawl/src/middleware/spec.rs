@@ -131,7 +131,7 @@ pub fn proxies(steps: &[Value]) -> anyhow::Result<Vec<String>> {
 
 /// Masks the credentials of a step.
 pub fn redact(step: &mut Value) {
-    let mut map = Step::parse(step).map(|step| step.0).unwrap_or_default();
+    let mut map = Step::parse(step).map_or_default(|step| step.0);
     for (key, value) in &mut map {
         match (key.as_str(), value) {
             ("basic-auth" | "bearer-token" | "cookies-text", value) => *value = redact::MASK.into(),
@@ -252,7 +252,8 @@ impl Step {
         if !headers.is_empty() {
             chain.push_for(&hosts, SetHeaders(headers));
         }
-        let agents = self.list("user-agents", "printable text", |text| text.parse().ok())?;
+        let agents =
+            self.list("user-agents", "printable text", |text| HeaderValue::from_bytes(text.as_bytes()).ok())?;
         if !agents.is_empty() {
             chain.push_for(&hosts, UserAgents { agents, turn: 0.into() });
         }
@@ -330,7 +331,7 @@ impl Step {
             let framing =
                 matches!(name, header::CONTENT_LENGTH | header::TRANSFER_ENCODING | header::CONNECTION);
             ensure!(!framing, "the header {name} cannot be set; remove it");
-            let mut value = HeaderValue::try_from(value)
+            let mut value = HeaderValue::from_bytes(value.as_bytes())
                 .ok()
                 .with_context(|| format!("the value of {name} contains a control character"))?;
             value.set_sensitive(redact::is_credential(name.as_str()));

@@ -144,8 +144,8 @@ impl Body {
     }
 
     pub(crate) fn conditional(&self) -> Option<Conditional> {
-        let [etag, last_modified] =
-            [&self.etag, &self.last_modified].map(|value| value.as_ref()?.parse().ok());
+        let [etag, last_modified] = [&self.etag, &self.last_modified]
+            .map(|value| http::HeaderValue::from_bytes(value.as_ref()?.as_bytes()).ok());
         Some(Conditional { etag, last_modified }).filter(|conditional| *conditional != Conditional::default())
     }
 

@@ -3,6 +3,7 @@
 use std::io::Read as _;
 
 use bytes::Bytes;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_raft::command::{MessageId, rounds::Recurring};
 use dolomedes_rules::Request;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
@@ -222,7 +223,7 @@ pub(crate) fn spelling<'a>(written: &'a Url, canonical: &Url) -> Option<&'a str>
 
 /// The inverse of [`spelling`].
 pub(crate) fn respell(canonical: &Url, spelling: &str) -> Option<Url> {
-    let written = Url::parse(
+    let written = Url::parse_as_written(
         &[&canonical[..Position::BeforePath], spelling, &canonical[Position::AfterQuery..]].concat(),
     )
     .ok()?;

@@ -73,7 +73,7 @@ impl Twins {
 /// A URL without its scheme and `www.`.
 fn without_name(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.strip_prefix("www.").unwrap_or(rest)
+    rest.trim_prefix("www.")
 }
 
 #[cfg(test)]

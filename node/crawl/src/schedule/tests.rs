@@ -138,7 +138,7 @@ fn the_last_owners_clock_does_not_keep_others_waiting() {
     let note = Some(HostState::encode(Some(&verdict), &pace, &[2], 0, &Default::default()).into());
     let mut scheduler = HostScheduler::new(SchedulerLimits { robots: true, poll_ms: Some(500), ..limits() });
     scheduler.handle_grant(Grant { note, ..grant(&[("http://a.test/", 0)]) }, now, now);
-    assert!(matches!(scheduler.poll_start(now), Some(Start::Robots { .. })));
+    std::assert_matches!(scheduler.poll_start(now), Some(Start::Robots { .. }));
 }
 
 /// One of three nodes, holding its share: four URLs each of `hosts` hosts, with more in the frontier.

@@ -36,7 +36,7 @@ pub(super) fn clean(text: &str) -> &str {
     let text = trim(comment.map_or(text, |(at, _)| &text[..at]));
     [('"', '"'), ('\'', '\''), ('<', '>'), ('“', '”')]
         .into_iter()
-        .find_map(|(open, close)| text.strip_prefix(open)?.strip_suffix(close))
+        .find_map(|(open, close)| text.strip_circumfix(open, close))
         .map_or(text, trim)
 }
 

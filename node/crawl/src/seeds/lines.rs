@@ -99,7 +99,7 @@ impl Lines {
             }
         }
         self.number += 1;
-        let text = (length <= MAX_LINE_BYTES).then(|| String::from_utf8_lossy(&bytes).into_owned());
+        let text = (length <= MAX_LINE_BYTES).then(|| String::from_utf8_lossy_owned(bytes));
         Ok(Some(Line { number: self.number, text }))
     }
 }

@@ -250,7 +250,7 @@ mod tests {
     fn the_entry_past_the_limit_is_fatal() {
         let mut reader = SeedReader::new("s", Box::new(&b"a.test\nb.test\nc.test\n"[..])).unwrap();
         reader.entries = MAX_ENTRIES - 1;
-        assert!(matches!(reader.next(), Some(Ok(SeedLine::Url(_)))));
+        std::assert_matches!(reader.next(), Some(Ok(SeedLine::Url(_))));
         let error = reader.next().unwrap().unwrap_err();
         assert!(format!("{error:#}").contains("line 2 is past the limit"), "{error:#}");
         assert!(reader.next().is_none());

@@ -51,7 +51,7 @@ impl SiteHasher {
             ScopeKind::Domain => registrable_domain(url).or(url.host_str()).unwrap_or_default(),
             _ => &url[Position::BeforeHost..Position::AfterPort],
         };
-        let host = host.strip_prefix("www.").unwrap_or(host);
+        let host = host.trim_prefix("www.");
         xxh3_64_with_seed(directory.as_bytes(), xxh3_64_with_seed(host.as_bytes(), self.hash_seed))
     }
 }
@@ -171,7 +171,7 @@ impl Sites {
     /// Keeps reading them in a cluster, where seeds arrive while a job runs.
     pub(crate) async fn follow(&self, frontier: &Frontier, job: &str) -> Infallible {
         if !matches!(frontier, Frontier::Cluster(_)) {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         loop {
             tokio::time::sleep(POLL).await;

@@ -118,7 +118,7 @@ fn scope_seeds_are_bounded_and_only_they_keep_credentials() {
         assert_eq!((scope.len(), scope[0].as_str()), (expected, "http://u:p@a.test/"));
         let all: Vec<SeedLine> = reader.map(Result::unwrap).collect();
         assert_eq!(all.len(), expected + 12);
-        assert!(matches!(all.last(), Some(SeedLine::Bad(bad)) if bad.to_string().contains("password")));
+        std::assert_matches!(all.last(), Some(SeedLine::Bad(bad)) if bad.to_string().contains("password"));
     }
 }
 

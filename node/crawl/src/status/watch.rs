@@ -89,8 +89,8 @@ impl Watch {
     pub fn of_shard(shard: u32, sibling: Option<&Self>) -> Self {
         Self {
             shard: Some(shard),
-            address_limit: sibling.map(|it| it.address_limit.clone()).unwrap_or_default(),
-            activity: sibling.map(|it| it.activity.clone()).unwrap_or_default(),
+            address_limit: sibling.map_or_default(|it| it.address_limit.clone()),
+            activity: sibling.map_or_default(|it| it.activity.clone()),
             ..Self::default()
         }
     }

@@ -181,7 +181,7 @@ fn is_binary(b: u8) -> bool {
 
 /// Classifies XML by its root element, skipping declarations, comments and the doctype.
 fn sniff_xml(head: &[u8]) -> DocumentKind {
-    let mut rest = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head);
+    let mut rest = head.trim_prefix(b"\xef\xbb\xbf");
     loop {
         rest = trim_start_spaces(rest);
         let end: &[u8] = match rest {

@@ -306,7 +306,7 @@ impl<'a> Scanner<'a, '_> {
             }
         }
         let Some(href) = href.and_then(|href| self.bounded(href)) else { return };
-        let rel = rel.and_then(|rel| self.bounded(rel)).map(|rel| Rel::of(&rel)).unwrap_or_default();
+        let rel = rel.and_then(|rel| self.bounded(rel)).map_or_default(|rel| Rel::of(&rel));
         self.push(strip(href), kind, rel);
     }
 

@@ -23,7 +23,7 @@ pub fn parse(value: &str) -> Option<(u32, Option<&str>)> {
     if trimmed.len() == rest.len() && !rest.starts_with([';', ',']) {
         return None;
     }
-    let target = trimmed.strip_prefix([';', ',']).unwrap_or(trimmed).trim_start_matches(is_space);
+    let target = trimmed.trim_prefix([';', ',']).trim_start_matches(is_space);
     if target.is_empty() {
         return Some((delay, None));
     }

@@ -24,7 +24,7 @@ pub fn references(html: &str, syntax: Syntax) -> Vec<String> {
     while let Some(tag) = tags.next_tag().filter(|_| found.len() < MAX_REFERENCES) {
         let value = |name| {
             let attribute = tags.attributes().find(|it| it.raw_name.eq_ignore_ascii_case(name));
-            attribute.map(|it| it.value()).unwrap_or_default()
+            attribute.map_or_default(|it| it.value())
         };
         let reference = match tag.element {
             Element::Link if has_any(RELATIONS, &value("rel")) => value("href"),

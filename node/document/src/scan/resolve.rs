@@ -11,6 +11,7 @@ use encoding_rs::{Encoding, UTF_8};
 use url::{Position, Url};
 
 use super::links::{Link, LinkKind, PageScan, Rel};
+use crate::url::{AsWritten as _, parse_as_written_with};
 
 /// The maximum length of a resolved URL in bytes. Longer ones are dropped and counted.
 pub const MAX_URL: usize = 8 * 1024;
@@ -86,7 +87,7 @@ impl ResolvedLinks {
 pub fn base_of(page: &PageScan<'_>, document: &Url) -> Url {
     page.base
         .as_ref()
-        .and_then(|base| document.join(base).ok())
+        .and_then(|base| document.join_as_written(base).ok())
         .filter(|base| !matches!(base.scheme(), "data" | "javascript"))
         .unwrap_or_else(|| document.clone())
 }
@@ -103,10 +104,13 @@ pub fn resolve_one(href: &str, base: &Url, encoding: &'static Encoding) -> Optio
 pub fn join(href: &str, base: &Url, encoding: &'static Encoding) -> Result<Url, url::ParseError> {
     let output = encoding.output_encoding();
     if output == UTF_8 {
-        return base.join(href);
+        return base.join_as_written(href);
     }
     let encode = |text: &str| output.encode(text).0.into_owned().into();
-    Url::options().base_url(Some(base)).encoding_override(Some(&|text| encode(text))).parse(href)
+    parse_as_written_with(
+        Url::options().base_url(Some(base)).encoding_override(Some(&|text| encode(text))),
+        href,
+    )
 }
 
 /// Resolves all links of `page`, which was fetched from `document` (after redirects) in `encoding`.

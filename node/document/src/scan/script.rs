@@ -73,7 +73,7 @@ fn below_root(path: &str, script: &str) -> Option<String> {
 
 /// The text of a string that has neither escapes nor substitutions.
 fn literal(token: &str) -> Option<&str> {
-    let text = token.strip_prefix(['"', '\'', '`'])?.strip_suffix(&token[..1])?;
+    let text = token.strip_circumfix(['"', '\'', '`'], token.get(..1)?)?;
     (!text.is_empty() && !text.contains('\\') && !text.starts_with("data:")).then_some(text)
 }
 

@@ -12,6 +12,7 @@ use super::{
     Found, Output, SitemapEntry, SitemapFormat,
     xml::{Token, attribute, local, prefix, read_while},
 };
+use crate::url::AsWritten as _;
 
 /// Deeper elements are only markup in an entry's text.
 const MAX_OPEN: usize = 64;
@@ -147,7 +148,10 @@ impl Scanner<'_> {
     fn enter(&mut self, tag: &BytesStart<'_>) {
         let mut base = self.base().cloned();
         if let Some(own) = attribute(tag, "xml:base")
-            && let Ok(own) = Url::options().base_url(base.as_deref().or(self.output.url)).parse(&own)
+            && let Ok(own) = crate::url::parse_as_written_with(
+                Url::options().base_url(base.as_deref().or(self.output.url)),
+                &own,
+            )
             && own.as_str().len() <= self.output.limits.max_loc_bytes
         {
             base = Some(Rc::new(own));
@@ -160,7 +164,7 @@ impl Scanner<'_> {
         let reference = reference.trim();
         // Resolving would hide undecodable bytes in percent-escapes.
         let is_usable = !reference.is_empty() && !reference.contains(char::REPLACEMENT_CHARACTER);
-        match self.base().filter(|_| is_usable).map(|base| base.join(reference)) {
+        match self.base().filter(|_| is_usable).map(|base| base.join_as_written(reference)) {
             Some(Ok(url)) => url.into(),
             _ => reference.to_owned(),
         }

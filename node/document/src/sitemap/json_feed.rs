@@ -44,7 +44,7 @@ struct Item<'a> {
 pub(super) fn is_one(file: &[u8]) -> bool {
     static VERSION: LazyLock<Option<Regex>> =
         LazyLock::new(|| Regex::new(r#"(?-u)"version"\s*:\s*"https?:[\\/]+jsonfeed\.org\\?/version"#).ok());
-    let file = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file).trim_ascii();
+    let file = file.trim_prefix(b"\xef\xbb\xbf").trim_ascii();
     let head = &file[..file.len().min(VERSION_BYTES)];
     let tail = &file[file.len().saturating_sub(VERSION_BYTES)..];
     file.starts_with(b"{") && VERSION.as_ref().is_some_and(|it| it.is_match(head) || it.is_match(tail))

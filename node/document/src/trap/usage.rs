@@ -165,7 +165,7 @@ fn with_parameters(path: &str, url: &Url) -> Vec<String> {
 
 /// The regular expression for one of [`patterns`]. It has no `'`, so that a shell can quote it.
 fn expression(pattern: &str) -> String {
-    let stem = pattern.strip_suffix('*').unwrap_or(pattern);
+    let stem = pattern.trim_suffix('*');
     let (path, end) = match stem.split_once('?') {
         Some((path, name)) => (path, format!(r"\?(.*&)?{}", regex::escape(name))),
         None => (stem, "[^/?]*$".to_owned()),

@@ -21,6 +21,8 @@
 use memchr::{memchr, memchr3_iter};
 use url::{Position, Url};
 
+use crate::url::AsWritten as _;
+
 /// Which of the optional rewrites are done, and the length limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CanonicalRules {
@@ -107,14 +109,16 @@ fn shown(url: &str) -> String {
 /// Parses an absolute URL into its canonical form.
 pub fn parse(text: &str, rules: &CanonicalRules) -> Result<Url, CanonicalError> {
     check_length(text, rules.max_bytes.saturating_mul(RAW_LENGTH_FACTOR))?;
-    let url = Url::parse(text).map_err(|why| CanonicalError::Parse { url: shown(text), why })?;
+    let url = Url::parse_as_written(text).map_err(|why| CanonicalError::Parse { url: shown(text), why })?;
     canonicalize(url, rules)
 }
 
 /// Resolves a reference (the value of an `href`, a `Location`) against `base`, into its canonical form.
 pub fn join(base: &Url, reference: &str, rules: &CanonicalRules) -> Result<Url, CanonicalError> {
     check_length(reference, rules.max_bytes.saturating_mul(RAW_LENGTH_FACTOR))?;
-    let url = base.join(reference).map_err(|why| CanonicalError::Parse { url: shown(reference), why })?;
+    let url = base
+        .join_as_written(reference)
+        .map_err(|why| CanonicalError::Parse { url: shown(reference), why })?;
     canonicalize(url, rules)
 }
 
@@ -141,7 +145,7 @@ pub fn canonicalize(mut url: Url, rules: &CanonicalRules) -> Result<Url, Canonic
     }
     if let Some(tail) = rewrite(&url[Position::BeforePath..Position::AfterQuery], rules) {
         let text = format!("{}{tail}", &url[..Position::BeforePath]);
-        url = Url::parse(&text).map_err(|why| CanonicalError::Parse { url: shown(&text), why })?;
+        url = Url::parse_as_written(&text).map_err(|why| CanonicalError::Parse { url: shown(&text), why })?;
     }
     check_length(url.as_str(), rules.max_bytes)?;
     Ok(url)
@@ -420,17 +424,16 @@ mod tests {
     fn refusals_name_their_cause() {
         let rules = CanonicalRules::default();
         let error = |text: &str| parse(text, &rules).unwrap_err();
-        assert!(
-            matches!(error("mailto:me@example.com"), CanonicalError::Scheme { scheme, .. } if scheme == "mailto")
+        std::assert_matches!(error("mailto:me@example.com"), CanonicalError::Scheme { scheme, .. } if scheme == "mailto"
         );
-        assert!(matches!(error("file:///etc/passwd"), CanonicalError::Scheme { .. }));
-        assert!(matches!(error("http://[bad"), CanonicalError::Parse { .. }));
-        assert!(matches!(error("/relative"), CanonicalError::Parse { .. }));
-        assert!(matches!(error("http://a../"), CanonicalError::Host { .. }));
-        assert!(matches!(error("http://./"), CanonicalError::Host { .. } | CanonicalError::Parse { .. }));
+        std::assert_matches!(error("file:///etc/passwd"), CanonicalError::Scheme { .. });
+        std::assert_matches!(error("http://[bad"), CanonicalError::Parse { .. });
+        std::assert_matches!(error("/relative"), CanonicalError::Parse { .. });
+        std::assert_matches!(error("http://a../"), CanonicalError::Host { .. });
+        std::assert_matches!(error("http://./"), CanonicalError::Host { .. } | CanonicalError::Parse { .. });
         let long = format!("http://a.test/{}", "x".repeat(4096));
-        assert!(matches!(error(&long), CanonicalError::TooLong { limit: 4096, .. }));
-        assert!(matches!(error(&"x".repeat(20_000)), CanonicalError::TooLong { limit: 16_384, .. }));
+        std::assert_matches!(error(&long), CanonicalError::TooLong { limit: 4096, .. });
+        std::assert_matches!(error(&"x".repeat(20_000)), CanonicalError::TooLong { limit: 16_384, .. });
         assert!(error(&long).to_string().len() < 300);
         let dropped = format!("http://a.test/#{}", "x".repeat(8000));
         assert_eq!(canonical(&dropped), "http://a.test/");

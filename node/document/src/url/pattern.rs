@@ -6,6 +6,8 @@ use percent_encoding::percent_decode_str;
 use regex::{RegexSet, RegexSetBuilder};
 use url::{Position, Url};
 
+use crate::url::AsWritten as _;
+
 /// Memory that the compiled patterns of one list may take.
 const MAX_COMPILED_BYTES: usize = 10 << 20;
 /// Decoded, they would make `/login?next=%2Fshop` look like a page of the shop.
@@ -40,7 +42,8 @@ impl UrlPatterns {
 
     /// The same for a link that may be no URL.
     pub fn is_match_text(&self, link: &str) -> bool {
-        self.compiled.is_match(link) || Url::parse(link).is_ok_and(|url| self.is_match_decoded(&url))
+        self.compiled.is_match(link)
+            || Url::parse_as_written(link).is_ok_and(|url| self.is_match_decoded(&url))
     }
 
     /// The same, but escaped delimiters count as delimiters too.
@@ -104,7 +107,7 @@ fn respell(text: &str, decodes: fn(u8) -> bool) -> String {
         }
         rest = &rest[if escaped.is_some() { 3 } else { 1 }..];
     }
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 /// A URL, or a part of one, as a person would write it.

@@ -341,7 +341,7 @@ mod tests {
         let error = Scope::new(ScopeKind::Any, &seeds, &list(&[r"(\pL{1000}){1000}"]), &[]).unwrap_err();
         assert!(error.to_string().contains("size limit"), "{error}");
         let many = vec!["a".to_owned(); MAX_PATTERNS + 1];
-        assert!(matches!(Scope::new(ScopeKind::Any, &seeds, &many, &[]), Err(ScopeError::TooMany { .. })));
+        std::assert_matches!(Scope::new(ScopeKind::Any, &seeds, &many, &[]), Err(ScopeError::TooMany { .. }));
     }
 
     #[test]

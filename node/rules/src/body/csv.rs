@@ -91,8 +91,7 @@ pub(crate) fn read_csv(
     // Excel's way to name the separator.
     let stated = first.trim_end_matches('\r').strip_prefix("sep=").filter(|rest| rest.len() == 1);
     let unquoted: String = first.split('"').step_by(2).collect();
-    let commonest =
-        [b'|', b'\t', b';', b','].into_iter().max_by_key(|it| unquoted.matches(char::from(*it)).count());
+    let commonest = (*b"|\t;,").into_iter().max_by_key(|it| unquoted.matches(char::from(*it)).count());
     let separator = stated.and_then(|it| it.bytes().next()).or(commonest).unwrap_or(b',');
     if stated.is_some() {
         text = &text[first.len()..];

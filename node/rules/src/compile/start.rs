@@ -191,7 +191,7 @@ impl Scope {
             let mut row = Value::Object(row);
             work.spend(memory_size(&row))?;
             let value = match &column {
-                Some(column) => row.get_mut(column).map(Value::take).unwrap_or_default(),
+                Some(column) => row.get_mut(column).map_or_default(Value::take),
                 None => row,
             };
             if !value.is_null() {

@@ -55,8 +55,8 @@ pub(super) fn of(node: Ref<'_>) -> Option<Formula> {
         // The source that MathJax or KaTeX would typeset.
         "span" | "div" if value("class").contains("math") => {
             let source = node.first_child().filter(|it| !it.has_siblings())?.value().as_text()?.trim();
-            let inline = source.strip_prefix("\\(").and_then(|rest| rest.strip_suffix("\\)"));
-            let tex = inline.or_else(|| source.strip_prefix("\\[")?.strip_suffix("\\]"))?;
+            let inline = source.strip_circumfix("\\(", "\\)");
+            let tex = inline.or_else(|| source.strip_circumfix("\\[", "\\]"))?;
             Formula { tex: tex.to_owned(), is_block: inline.is_none() }
         }
         _ => return None,
@@ -127,7 +127,7 @@ fn joined(node: Ref<'_>, separator: &str) -> String {
 }
 
 fn convert(node: Ref<'_>) -> String {
-    let argument = |position| elements(node).nth(position).map(convert).unwrap_or_default();
+    let argument = |position| elements(node).nth(position).map_or_default(convert);
     let base = || {
         let base = argument(0);
         let is_atom = elements(node).next().is_some_and(|it| matches!(tag(it.value()), "mi" | "mn" | "mo"));
@@ -168,7 +168,7 @@ fn convert(node: Ref<'_>) -> String {
 /// A base with pairs of lower and upper indices. Those after `mprescripts` stand before it.
 fn scripts(node: Ref<'_>) -> String {
     let mut children = elements(node);
-    let base = children.next().map(convert).unwrap_or_default();
+    let base = children.next().map_or_default(convert);
     let mut sides = [String::new(), String::new()];
     let mut side = 1;
     let mut is_lower = true;

@@ -24,7 +24,7 @@ pub(super) struct Grid<'a> {
 /// The `colspan` or `rowspan` of a cell. HTML reads the leading digits, as of `2;` or `2px`.
 pub(crate) fn span(cell: &Node, name: &str) -> usize {
     let text = attribute(cell, name).unwrap_or_default().trim_start();
-    let text = text.strip_prefix('+').unwrap_or(text);
+    let text = text.trim_prefix('+');
     let digits = &text[..text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len())];
     if digits.is_empty() { 1 } else { digits.parse().unwrap_or(usize::MAX) }
 }

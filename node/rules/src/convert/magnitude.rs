@@ -124,7 +124,7 @@ fn suffix<'a>(text: &'a str, context: Context<'_>) -> Result<Option<(u32, &'a st
     {
         return Ok(None);
     }
-    let rest = rest.strip_prefix('.').unwrap_or(rest);
+    let rest = rest.trim_prefix('.');
     let currency_follows = || rest.split_whitespace().next().is_some_and(is_currency);
     let is_price = context.is_price || currency_follows();
     let is_followed =

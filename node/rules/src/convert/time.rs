@@ -159,7 +159,7 @@ impl<'a> Clock<'a> {
         }
         // Bulgarian puts its word for "hours" in between.
         let after = self.after.trim_start();
-        let after = after.strip_prefix("ч.").unwrap_or(after).trim_start();
+        let after = after.trim_prefix("ч.").trim_start();
         // The German `am` begins a date.
         let begins_date = |rest: &str| {
             period == "am"

@@ -1,5 +1,6 @@
 //! Tells whether a URL in a page means that page.
 
+use dolomedes_document::url::AsWritten as _;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -32,7 +33,7 @@ impl Address {
 
     /// An absolute HTTP or HTTPS URL.
     pub(crate) fn resolve(&self, reference: &str) -> Option<Url> {
-        self.base.join(reference).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
+        self.base.join_as_written(reference).ok().filter(|url| matches!(url.scheme(), "http" | "https"))
     }
 
     /// Hosts are not compared, because a mirror or a staging site states the URLs of the original.

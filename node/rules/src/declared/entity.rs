@@ -144,9 +144,7 @@ impl<'g> Value<'g> {
             Stated::Text(text) => self.without_markup(text),
             Stated::Number(number) => number.to_string(),
             Stated::Element(element) => self.text_of(element),
-            Stated::Entity(index) => {
-                self.graph.records[index].element.map(|it| self.text_of(it)).unwrap_or_default()
-            }
+            Stated::Entity(index) => self.graph.records[index].element.map_or_default(|it| self.text_of(it)),
         };
         text.lines().map(on_one_line).filter(|line| !line.is_empty()).collect()
     }

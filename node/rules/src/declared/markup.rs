@@ -148,7 +148,7 @@ fn add_references<'a>(graph: &mut Graph<'a>, root: Ref<'a>) {
                 match edge {
                     Edge::Close(node) => scopes.close(node),
                     Edge::Open(node) => {
-                        let [marks, _] = node.value().as_element().map(marks_of).unwrap_or_default();
+                        let [marks, _] = node.value().as_element().map_or_default(marks_of);
                         scopes.enter(graph, node, marks);
                     }
                 }

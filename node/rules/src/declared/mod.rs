@@ -9,6 +9,7 @@ mod tags;
 
 use std::collections::BTreeMap;
 
+use dolomedes_document::url::AsWritten as _;
 use rustc_hash::FxHashMap;
 
 pub(crate) use self::{
@@ -159,7 +160,7 @@ impl<'a> Graph<'a> {
         let sites = self.entities().filter(|entity| entity.is("WebSite"));
         names.extend(sites.take(MAX_NAMES).filter_map(|site| site.text("name")));
 
-        let canonical = self.canonical.and_then(|it| page.join(it).ok());
+        let canonical = self.canonical.and_then(|it| page.join_as_written(it).ok());
         for domain in canonical.iter().chain([page]).filter_map(url::Url::domain) {
             let domain = domain.trim_start_matches("www.");
             names.push(domain.to_owned());

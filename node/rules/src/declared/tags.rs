@@ -30,7 +30,7 @@ pub(super) fn read<'a>(graph: &mut Graph<'a>, metas: &[Ref<'a>]) {
 
 /// Open Graph's `article` is no evidence of one, because many sites say so of every page. Its tags are read by name.
 fn add_product<'a>(graph: &mut Graph<'a>, stated: &[(String, &'a str)]) {
-    let kind = graph.tags.get("og:type").map(|kind| kind.to_ascii_lowercase()).unwrap_or_default();
+    let kind = graph.tags.get("og:type").map_or_default(|kind| kind.to_ascii_lowercase());
     let has_price = ["product:price:amount", "og:price:amount"].iter().any(|it| graph.tags.contains_key(*it));
     if !has_price && !matches!(kind.as_str(), "product" | "og:product" | "product.item") {
         return;

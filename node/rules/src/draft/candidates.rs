@@ -255,7 +255,7 @@ pub(super) fn propose<'a>(
         add_paths("", Rank::Data, document.json_value(*json));
     }
     let Some(root) = document.as_html(scope) else { return all };
-    let blocks = json_ld_blocks(document, scope).map(|(blocks, _)| blocks).unwrap_or_default();
+    let blocks = json_ld_blocks(document, scope).map_or_default(|(blocks, _)| blocks);
     for object in json_ld_of_type(&blocks, |_| true, false) {
         let kind = object["@type"].as_str().or(object["@type"][0].as_str()).unwrap_or_default();
         let rank = if kind.ends_with("List") { Rank::Position } else { Rank::Data };
@@ -300,7 +300,7 @@ fn for_place<'a>(place: Place<'a>, scope: Element<'a>, wanted: &Wanted<'_>, all:
     let within = place.element.ancestors().take_while(|it| *it != scope && place.element != scope);
     let within = within.take_while(|it| is_long || !matches!(tag(it.value()), "main" | "article" | "body"));
     for element in std::iter::once(place.element).chain(within.take(enclosing)) {
-        let mut options = place.attribute.map(|key| format!(", attr: {}", quote(key))).unwrap_or_default();
+        let mut options = place.attribute.map_or_default(|key| format!(", attr: {}", quote(key)));
         let text = place
             .attribute
             .and_then(|key| attribute(element.value(), key))

@@ -106,7 +106,7 @@ pub(super) fn identifier(text: &str) -> String {
 /// `tag` or `tag.class`.
 pub(super) fn step(element: Element<'_>, class: Option<&str>) -> String {
     let tag = Some(tag(element.value())).filter(|tag| tag.len() <= MAX_CLASS).map_or("*".into(), identifier);
-    tag + &class.map(|class| format!(".{}", identifier(class))).unwrap_or_default()
+    tag + &class.map_or_default(|class| format!(".{}", identifier(class)))
 }
 
 /// The element's position among the siblings with its tag, from 1.
@@ -123,5 +123,5 @@ pub(super) fn select<'a>(document: &'a Document<'a>, scope: Element<'a>, css: &s
             Ok(Flow::Continue)
         })
     });
-    result.map(|_| found).unwrap_or_default()
+    result.map_or_default(|_| found)
 }

@@ -106,7 +106,7 @@ impl<'v> Largest<'v> {
         let rank = (objects.len() > 1, size);
         if !objects.is_empty() && rank > self.rank {
             let path: String = steps.iter().map(|step| step.map_or("[*]".into(), member)).collect();
-            let name = steps.iter().flatten().next_back().map(|key| name(key)).unwrap_or_default();
+            let name = steps.iter().flatten().next_back().map_or_default(|key| name(key));
             *self = Self { rank, name, path: format!("${path}[*]"), objects };
         }
         size
@@ -117,7 +117,7 @@ fn fields(objects: &[&Value], prefix: &str, is_wanted: fn(&str) -> bool) -> Vec<
     let mut found: Vec<(usize, Field)> = Vec::new();
     for (keys, path, value) in objects.iter().take(SAMPLES).flat_map(|object| scalars(object, is_wanted)) {
         let selector = format!("{prefix}json: {}", quote(&path));
-        let last = keys.last().map(|key| name(key)).unwrap_or_default();
+        let last = keys.last().map_or_default(|key| name(key));
         let kind = match elements(value).first() {
             Some(Value::String(text)) => kind(&last, text),
             Some(Value::Bool(_)) => Some("boolean"),

@@ -1,5 +1,6 @@
 //! Drafts a rule from values that the user has seen on a page.
 
+use dolomedes_document::url::AsWritten as _;
 use serde_json::Value;
 
 use super::{
@@ -37,7 +38,7 @@ impl Reading {
     }
 
     fn options(&self) -> String {
-        let mut options = self.kind.map(|(kind, _)| format!(", type: {kind}")).unwrap_or_default();
+        let mut options = self.kind.map_or_default(|(kind, _)| format!(", type: {kind}"));
         options.extend(self.locale.iter().map(|locale| format!(", locale: {}", quote(locale))));
         options
     }
@@ -60,7 +61,7 @@ fn readings(name: &str, example: &str, page: &Page<'_>, language: Option<&str>) 
         typed = Some((example.into(), ("date", Type::Date)));
     } else if let Ok(flag) = example.parse::<bool>() {
         typed = Some((flag.into(), ("boolean", Type::Boolean)));
-    } else if let Ok(url) = page.url.join(example)
+    } else if let Ok(url) = page.url.join_as_written(example)
         && (example.starts_with("http") || example.starts_with('/'))
     {
         typed = Some((url.as_str().into(), ("url", Type::Url)));

@@ -129,7 +129,7 @@ pub(super) fn former_classes(pages: &[Page<'_>]) -> Vec<String> {
 
 /// Widens an `each` to the siblings of its blocks that have the same content under another class, such as a featured product.
 pub(super) fn with_variants(each: &str, page: &Page<'_>) -> Option<String> {
-    let own = each.strip_prefix("css: '")?.strip_suffix('\'').filter(|css| !css.contains('\''))?;
+    let own = each.strip_circumfix("css: '", '\'').filter(|css| !css.contains('\''))?;
     let shape = |block: css::Element<'_>| -> HashSet<String> {
         let inner = block.descendants().skip(1).filter(|it| it.value().is_element());
         inner.map(|it| css::step(it, css::classes(it).next())).collect()

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dolomedes_document::url::AsWritten as _;
 use url::Url;
 
 use super::{
@@ -70,7 +71,8 @@ fn filters(listing: &Page<'_>, item: &Url) -> Vec<String> {
         with_root(listing, |document, root| document.as_html(&root).and_then(|_| next::link(document)));
     let Some(selector) = follow.flatten().filter(|_| lists_items) else { return Vec::new() };
     let Some(trial) = Trial::new("", None, &[format!("{selector}, type: url")]) else { return Vec::new() };
-    let Some(next) = trial.rows(listing).first().and_then(|row| Url::parse(row[0].as_str()?).ok()) else {
+    let Some(next) = trial.rows(listing).first().and_then(|row| Url::parse_as_written(row[0].as_str()?).ok())
+    else {
         return Vec::new();
     };
 

@@ -9,6 +9,7 @@ pub(super) mod start;
 pub(super) mod values;
 mod wire;
 
+use dolomedes_document::url::AsWritten as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use url::{Url, form_urlencoded};
@@ -213,7 +214,7 @@ impl Request {
         let mut request = Self { after: String::new(), ..self.clone() };
         let Some(first) = request.first.take() else { return (url.clone(), request) };
         (request.method, request.body) = (request.method.or(first.method), request.body.or(first.body));
-        (Url::parse(&first.url).unwrap_or_else(|_| url.clone()), request)
+        (Url::parse_as_written(&first.url).unwrap_or_else(|_| url.clone()), request)
     }
 
     /// The request for the target of a redirect from `url`, as in the Fetch Standard. Another origin gets none of the headers.

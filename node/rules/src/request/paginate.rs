@@ -1,5 +1,6 @@
 //! `paginate`: requests further pages until the site says that there are none, or one has nothing new.
 
+use dolomedes_document::url::AsWritten as _;
 use serde_json::Value;
 
 use super::{
@@ -249,7 +250,7 @@ impl Paginate {
                 Planned { url, priority: None, request: Request::clone(request), is_link: false }
             }
             Counter::Link(_) => {
-                let target = link.and_then(|link| crawlable(context.url.join(link).ok()?));
+                let target = link.and_then(|link| crawlable(context.url.join_as_written(link).ok()?));
                 let target = target.ok_or("the `Link` header names no http or https URL as the next page")?;
                 let mut request = Request::clone(request);
                 // They may hold a token.

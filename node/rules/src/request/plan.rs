@@ -1,6 +1,7 @@
 //! Fills the templates of a request with the values of an item or a page.
 
 use dolomedes_document::scan::resolve::MAX_URL;
+use dolomedes_document::url::AsWritten as _;
 use serde_json::{Map, Value};
 use url::Url;
 
@@ -61,7 +62,7 @@ impl UrlTemplate {
         if let Some(rest) = &self.rest {
             text += context.require(rest, "`url`")?.as_str().unwrap_or_default();
         }
-        let url = context.base.join(text.trim()).ok().and_then(crawlable);
+        let url = context.base.join_as_written(text.trim()).ok().and_then(crawlable);
         let shown = &text[..text.floor_char_boundary(60)];
         url.map(Some).ok_or_else(|| format!("`{shown}` is not an http or https URL of at most 8 KiB"))
     }

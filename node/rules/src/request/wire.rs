@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use dolomedes_document::url::AsWritten as _;
 use percent_encoding::percent_decode_str;
 use url::Url;
 use xxhash_rust::xxh3::xxh3_128;
@@ -49,7 +50,7 @@ impl Request {
             headers.push(("content-type", media_type));
         }
         // The default referrer policy of browsers.
-        if let Ok(page) = Url::parse(&self.form_page) {
+        if let Ok(page) = Url::parse_as_written(&self.form_page) {
             let origin = page.origin().ascii_serialization();
             let is_downgrade = page.scheme() == "https" && target.scheme() == "http";
             if page.origin() == target.origin() {

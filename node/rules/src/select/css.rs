@@ -81,7 +81,7 @@ impl Part {
             }
             _ => (text, Target::Element),
         };
-        let stem = base.strip_suffix('*').unwrap_or(base);
+        let stem = base.trim_suffix('*');
         let css = if target == Target::Element {
             base.to_owned()
         } else if stem.is_empty() || stem.trim_end().ends_with(['>', '+', '~']) {

@@ -1,5 +1,7 @@
 //! Selects response headers, and the targets of `Link` headers.
 
+use dolomedes_document::url::AsWritten as _;
+
 use super::{Flow, Selector, Visit, visit_all};
 use crate::document::{Document, Format, Node};
 
@@ -96,7 +98,7 @@ impl Selector for Header {
             Self::Link(relation) => {
                 let links = headers.links.iter().filter(|(own, _)| own == relation);
                 // Unlike the page's own links, they ignore its `<base>`.
-                let targets = links.filter_map(|(_, target)| document.page.url.join(target).ok());
+                let targets = links.filter_map(|(_, target)| document.page.url.join_as_written(target).ok());
                 visit_all(targets, |url| visit(Node::Text(String::from(url).into())))
             }
         }

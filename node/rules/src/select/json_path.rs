@@ -91,7 +91,7 @@ impl Step {
             return (!name.is_empty()).then(|| (Self::Name(name.to_owned()), rest));
         }
         let (inner, rest) = text.strip_prefix('[')?.split_once(']')?;
-        match ['\'', '"'].into_iter().find_map(|quote| inner.strip_prefix(quote)?.strip_suffix(quote)) {
+        match ['\'', '"'].into_iter().find_map(|quote| inner.strip_circumfix(quote, quote)) {
             Some(name) => (!name.contains(['\\', '\'', '"'])).then(|| (Self::Name(name.to_owned()), rest)),
             None => Some((Self::Index(inner.parse().ok()?), rest)),
         }

@@ -62,12 +62,12 @@ fn is_own(url: &Url, page: &Url, name: &str, sku: Option<&str>) -> bool {
 
 /// Whether the last part of a path is a number or a slug, and not the name of a script such as `view2.php`.
 fn is_specific(segment: &str) -> bool {
-    let stem = segment.strip_suffix(".html").unwrap_or(segment);
+    let stem = segment.trim_suffix(".html");
     !stem.contains('.') && (stem.contains(|c: char| c.is_ascii_digit()) || Words::of(stem).len() > 2)
 }
 
 fn names_item(segment: &str, name: &str, sku: Option<&str>) -> bool {
-    let stem = segment.strip_suffix(".html").unwrap_or(segment);
+    let stem = segment.trim_suffix(".html");
     let has_sku = sku.map(letters).is_some_and(|sku| sku.len() >= 3 && letters(stem).contains(&sku));
     has_sku || Words::of(stem).likeness(&Words::of(name)) >= NAMED_ALIKE
 }

@@ -210,7 +210,7 @@ fn paragraphs(subject: &Subject<'_>, name: &str) -> Found<String> {
 
 /// The paragraphs of its description.
 fn described(_: &Document<'_>, subject: &Subject<'_>) -> Vec<String> {
-    subject.list(&["description"], declared::Value::lines).map(|(lines, _)| lines).unwrap_or_default()
+    subject.list(&["description"], declared::Value::lines).map_or_default(|(lines, _)| lines)
 }
 
 fn date(subject: &Subject<'_>, name: &str) -> Found<String> {

@@ -134,7 +134,7 @@ impl Document {
 
     /// The string-value of a node: for an element, all the text inside it.
     pub fn text(&self, node: Node) -> String {
-        self.tree_with(node).map(|tree| tree.text(node).to_owned()).unwrap_or_default()
+        self.tree_with(node).map_or_default(|tree| tree.text(node).to_owned())
     }
 
     /// An attribute of an element, by its name as the document writes it. HTML ignores the case of the name.
@@ -144,7 +144,7 @@ impl Document {
 
     /// The node serialized with its descendants. Text, attribute and namespace nodes give their unescaped value.
     pub fn markup(&self, node: Node) -> String {
-        self.tree_with(node).map(|tree| markup::serialize(tree, node)).unwrap_or_default()
+        self.tree_with(node).map_or_default(|tree| markup::serialize(tree, node))
     }
 
     /// The tree, unless `node` is out of its bounds.

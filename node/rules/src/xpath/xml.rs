@@ -199,8 +199,7 @@ impl Parser {
                 }
                 (_, &["!ENTITY", name]) => {
                     let expand = |name: &str| Ok(character(name)?.unwrap_or_else(|| format!("&{name};")));
-                    let literal =
-                        token.strip_prefix(['"', '\'']).and_then(|rest| rest.strip_suffix(['"', '\'']));
+                    let literal = token.strip_circumfix(['"', '\''], ['"', '\'']);
                     let value = literal.map(|literal| substitute(literal, expand)).transpose()?;
                     self.entities.entry(name.into()).or_insert(value);
                     declaration.clear();

@@ -404,7 +404,7 @@ pub fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
     let counters = info.counters;
     let spec = spec.and_then(|spec| Spec::read(spec).ok()).map(Spec::redacted);
     v1::Job {
-        name: info.name.strip_prefix(PREFIX).unwrap_or(&info.name).to_owned(),
+        name: info.name.trim_prefix(PREFIX).to_owned(),
         state: state as i32,
         budget_reached: info.state == QueueState::BudgetReached,
         counts: Some(v1::JobCounts {
@@ -424,6 +424,6 @@ pub fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
         group,
         open_breakers: Vec::new(),
         options: spec.as_ref().and_then(|spec| spec.options_json().ok()).unwrap_or_default(),
-        seeds: spec.map(|spec| spec.seeds).unwrap_or_default(),
+        seeds: spec.map_or_default(|spec| spec.seeds),
     }
 }

@@ -64,7 +64,7 @@ impl Assessor {
         let groups: Vec<_> =
             self.failed_reads.iter().map(|(group, failed)| self.group(*group, *failed < FAILURES)).collect();
         let node = |probe: &Probe| {
-            let silent = self.peers.get(&probe.node).map(|peer| round.at - peer.answered).unwrap_or_default();
+            let silent = self.peers.get(&probe.node).map_or_default(|peer| round.at - peer.answered);
             v1::NodeHealth {
                 id: probe.node,
                 address: probe.address.clone(),

@@ -38,7 +38,7 @@ impl FrontierName {
     }
 
     pub(crate) fn of_queue(info: &QueueInfo) -> Self {
-        Self::new(info.name.strip_prefix(PREFIX).unwrap_or(&info.name))
+        Self::new(info.name.trim_prefix(PREFIX))
     }
 
     pub(crate) fn job(&self) -> &str {

@@ -315,7 +315,7 @@ mod tests {
             ),
         ] {
             let checked = policy(flags).unwrap().check(&Spec::options(options).unwrap());
-            let error = checked.err().map(|error| format!("{error:#}")).unwrap_or_default();
+            let error = checked.err().map_or_default(|error| format!("{error:#}"));
             assert!(
                 error.contains(refusal) && error.is_empty() == refusal.is_empty(),
                 "{flags} {options}: {error}"

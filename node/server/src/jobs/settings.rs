@@ -37,7 +37,7 @@ impl Settings {
     /// A spec that cannot be read gives the defaults. Its job's runs report the error.
     pub(crate) fn of(spec: Option<Spec>) -> Self {
         let created_ms = spec.as_ref().and_then(|spec| spec.created_ms);
-        let options = spec.map(|spec| spec.options).unwrap_or_default();
+        let options = spec.map_or_default(|spec| spec.options);
         Self {
             priority: options.priority.unwrap_or(DEFAULT_PRIORITY),
             copies: options.copies.unwrap_or(1),

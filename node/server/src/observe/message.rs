@@ -24,7 +24,7 @@ impl MessageContext {
     /// The context of the call that this task serves.
     pub(crate) fn current(node: &ClusterNode) -> Self {
         let context = traces::current().filter(|_| node.cluster_version() >= CLUSTER_VERSION);
-        Self { traceparent: context.as_ref().map(traces::traceparent).unwrap_or_default() }
+        Self { traceparent: context.as_ref().map_or_default(traces::traceparent) }
     }
 
     /// Adds the context to every message that has room for it.

@@ -75,7 +75,7 @@ pub(crate) fn local_reader(dirs: &[PathBuf]) -> anyhow::Result<Reader> {
         disks.push((head, disk));
     }
     disks.sort_by_key(|(head, _)| std::cmp::Reverse((head.sequence, head.bytes)));
-    let mut head = disks.first().map(|(head, _)| *head).unwrap_or_default();
+    let mut head = disks.first().map_or_default(|(head, _)| *head);
     // Damaged or lost last lines must fail the read, and not just shorten it.
     head.bytes = head.bytes.max(committed);
     let mut reader = Reader::new(disks.into_iter().map(|(_, disk)| Arc::new(disk) as _).collect(), head);

@@ -57,8 +57,7 @@ impl Store {
         let name = format!("{PREFIX}{job}");
         let group = self.node.group_of(&name);
         let (info, spec) = self.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
-        let (loss_round, losses) =
-            Spec::read(&spec).map(|it| (it.history.loss_round, it.losses)).unwrap_or_default();
+        let (loss_round, losses) = Spec::read(&spec).map_or_default(|it| (it.history.loss_round, it.losses));
 
         let holes = self.holes(&copies, job).await?;
         if holes.is_empty() && loss_round == 0 {

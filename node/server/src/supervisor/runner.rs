@@ -95,7 +95,7 @@ impl Run {
                 "{}-n{}{}",
                 self.job,
                 self.origin,
-                self.shard.map(|it| format!("-s{it}")).unwrap_or_default()
+                self.shard.map_or_default(|it| format!("-s{it}"))
             ),
         };
         let limits = SchedulerLimits {
@@ -136,7 +136,7 @@ impl Run {
     }
 
     pub(super) fn say(&self, text: String) {
-        let shard = self.shard.map(|shard| format!("shard {shard}: ")).unwrap_or_default();
+        let shard = self.shard.map_or_default(|shard| format!("shard {shard}: "));
         self.watch.say(&self.job, self.clock.now_ms(), shard + &text);
     }
 }

@@ -544,6 +544,6 @@ mod tests {
     #[test]
     fn a_newer_format_is_named() {
         let error = Envelope::decode(&Bytes::from_static(&[9, 1])).unwrap_err();
-        assert!(matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 6, .. }));
+        std::assert_matches!(error, dolomedes_storage::Error::UnknownFormat { found: 9, known: 6, .. });
     }
 }

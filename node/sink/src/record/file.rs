@@ -74,7 +74,7 @@ impl StoredFile {
     /// The path of a body with this `digest`.
     pub fn path_for(extension: Option<String>, digest: blake3::Hash) -> String {
         let digest = digest.to_hex();
-        let extension = extension.map(|it| format!(".{it}")).unwrap_or_default();
+        let extension = extension.map_or_default(|it| format!(".{it}"));
         format!("{FILES_DIR}/{}/{digest}{extension}", &digest[..2])
     }
 }

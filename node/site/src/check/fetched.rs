@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use dolomedes_document::outline;
+use dolomedes_document::url::AsWritten as _;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -44,7 +45,7 @@ pub fn run<'i>(
         let referrer = entry.referrer.as_ref().and_then(|url| index.entries.get(url));
         if !entry.is_hop
             && referrer.is_none_or(|it| it.body.is_none() && !it.is_external)
-            && let Some(fault) = Url::parse(&entry.url).ok().and_then(|url| checker.judge(&url))
+            && let Some(fault) = Url::parse_as_written(&entry.url).ok().and_then(|url| checker.judge(&url))
         {
             report.add(fault).pages.extend(entry.referrer.as_deref());
         }
@@ -128,7 +129,7 @@ impl<'i> Checker<'i> {
                 return None;
             }
             let Some(target) = &page.refresh_to else { break };
-            page = self.index.chain(&Url::parse(target).ok()?).last()?;
+            page = self.index.chain(&Url::parse_as_written(target).ok()?).last()?;
         }
         Some(missing_anchor(*self.pages.get(&*page.url)?, &first.url, &names[0]))
     }

@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use dolomedes_document::scan::Syntax;
+use dolomedes_document::url::AsWritten as _;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use rayon::prelude::*;
 use url::{Position, Url};
@@ -112,7 +113,9 @@ impl Layout {
         let below = file.strip_prefix(&self.root).with_context(|| {
             format!("`{}` is outside `{}`; pass --root-dir", file.display(), self.root.display())
         })?;
-        Ok(self.base.join(&format!("./{}", percent_encode(below.as_os_str().as_bytes(), IN_NAMES)))?)
+        Ok(self
+            .base
+            .join_as_written(&format!("./{}", percent_encode(below.as_os_str().as_bytes(), IN_NAMES)))?)
     }
 
     fn is_on_host(&self, url: &Url) -> bool {

@@ -7,6 +7,7 @@ mod names;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use anyhow::Context as _;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_document::{scan::rewrite, url::pattern::UrlPatterns};
 use dolomedes_recrawl::copy::Guard;
 use dolomedes_results::Observation;
@@ -184,7 +185,7 @@ fn choose<'a>(index: &'a Index, folder: &mut Folder) -> anyhow::Result<Chosen<'a
         if (entry.is_gone() || entry.redirect_to.is_some()) && !folder.has_own(&entry.url)? {
             continue;
         }
-        let url = Url::parse(&entry.url)?;
+        let url = Url::parse_as_written(&entry.url)?;
         let name = match folder.form {
             Form::Site => Name::of(&url, index.start.as_ref(), body.extension()),
             Form::Markdown => Name::of(&url, index.start.as_ref(), "md"),
@@ -283,7 +284,8 @@ impl<'a> Copier<'a> {
     fn content(&mut self, body: &Body, path: &str) -> anyhow::Result<Content> {
         let Some(file) = &body.file else {
             let text = self.index.content(body)?;
-            let text = markdown::rewrite(&text, &mut |target| self.link(path, &Url::parse(target).ok()?));
+            let text =
+                markdown::rewrite(&text, &mut |target| self.link(path, &Url::parse_as_written(target).ok()?));
             return Ok(Content::Bytes(text.into()));
         };
         let text = if self.folder.form == Form::Site { Text::read(self.index, body)? } else { None };

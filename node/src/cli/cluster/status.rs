@@ -42,7 +42,7 @@ impl Report {
             optional::fetch(client, "which nodes are up", super::health::fetch(client)),
             optional::fetch(client, "the round trips", client.read(describe)),
         );
-        let views = views.map(|views| views.into_inner().nodes).unwrap_or_default();
+        let views = views.map_or_default(|views| views.into_inner().nodes);
         let mut health = health.unwrap_or_default();
         if placement.is_err() {
             health = super::health::confirm(client, health).await?;

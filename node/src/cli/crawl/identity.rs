@@ -49,7 +49,7 @@ pub(super) fn confirm_joining(config: &CrawlConfig) -> anyhow::Result<()> {
         return Ok(());
     }
     // The crawl itself reports a directory that cannot be read.
-    let stored = explain::spec_in(&config.data_dir).ok().flatten().map(|spec| spec.seeds).unwrap_or_default();
+    let stored = explain::spec_in(&config.data_dir).ok().flatten().map_or_default(|spec| spec.seeds);
     let Some(first) = stored.first() else { return Ok(()) };
     if config.job.seeds.iter().any(|seed| stored.contains(seed)) {
         return Ok(());

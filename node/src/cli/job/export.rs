@@ -272,11 +272,8 @@ async fn sources(
         Err(error) => return Err(error.into()),
     };
     let advice = "if the cluster has lost its quorum, pass --partial and the --data-dir of a node that is up";
-    let nodes = if partial {
-        health::fetch(client).await.map(|health| health.nodes).unwrap_or_default()
-    } else {
-        Vec::new()
-    };
+    let nodes =
+        if partial { health::fetch(client).await.map_or_default(|health| health.nodes) } else { Vec::new() };
     ensure!(!nodes.is_empty(), "{error}; {advice}");
     Ok((None, nodes.into_iter().map(|node| (node.id, (!node.up).then(|| silence(node.silent_ms)))).collect()))
 }

@@ -55,5 +55,5 @@ pub(super) fn future(times: &v1::JobTimes) -> String {
 
 /// [`future`] of a job that has just been submitted or updated.
 pub(super) async fn outlook(client: &Client, name: &str) -> String {
-    fetch(client, name).await.get(name).map(future).unwrap_or_default()
+    fetch(client, name).await.get(name).map_or_default(future)
 }

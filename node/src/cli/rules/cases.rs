@@ -10,6 +10,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_crawl::crawl::SinglePage;
 use dolomedes_document::scan::ContentType;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_items::{Input, RuleVersion};
 use dolomedes_options::document::read_text;
 use dolomedes_rules::{Problem, RequestRecord};
@@ -63,13 +64,16 @@ impl Case {
     async fn run(&self, page: &Path, version: &Arc<RuleVersion>) -> anyhow::Result<Self> {
         let mut input =
             pages::read(page, MAX_BODY).with_context(|| format!("cannot read `{}`", page.display()))?;
-        input.url = Url::parse(&self.url).context("`url` is not a URL")?;
+        input.url = Url::parse_as_written(&self.url).context("`url` is not a URL")?;
         input.content_type = self.content_type.as_deref().and_then(ContentType::parse).or(input.content_type);
-        input.request = self.request.as_ref().map(RequestRecord::to_request).unwrap_or_default().into();
+        input.request = self.request.as_ref().map_or_default(RequestRecord::to_request).into();
         for (name, values) in &self.headers {
             for value in values {
                 let mut add = || {
-                    anyhow::Ok(input.headers.try_append(name.parse::<http::HeaderName>()?, value.parse()?)?)
+                    anyhow::Ok(input.headers.try_append(
+                        name.parse::<http::HeaderName>()?,
+                        http::HeaderValue::from_bytes(value.as_bytes())?,
+                    )?)
                 };
                 add().with_context(|| format!("the header `{name}` is invalid; correct or remove it"))?;
             }

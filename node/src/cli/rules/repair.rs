@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_items::{Input, RuleVersion, on_pool};
 use dolomedes_options::{NetworkOptions, redact, units};
 use dolomedes_results::Lines;
@@ -108,7 +109,7 @@ async fn fetch(known: Known, args: &RepairArgs, version: &Arc<RuleVersion>) -> a
     for (rule, by_url) in known {
         for (url, items) in BTreeMap::from_iter(by_url) {
             count += 1;
-            let Ok(url) = Url::parse(&url) else { continue };
+            let Ok(url) = Url::parse_as_written(&url) else { continue };
             eprintln!("fetch {count}/{} {}", urls.len(), redact::url_and_query(url.as_str()));
             let request = Request { rules: vec![rule.clone()], ..Request::default() };
             match pages.fetch(url, request, Some(&pages)).await.map(with_warnings) {

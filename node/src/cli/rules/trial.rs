@@ -30,7 +30,7 @@ pub(super) struct TryArgs {
     #[arg(value_name = "URL|FILE")]
     document: Option<String>,
     /// Treat the document as coming from this URL, for `match` and relative links
-    #[arg(long, value_name = "URL", requires = "document")]
+    #[arg(long, value_name = "URL", requires = "document", value_parser = <Url as dolomedes_document::url::AsWritten>::parse_as_written)]
     url: Option<Url>,
     /// Treat the document as requested for this rule
     #[arg(long, value_name = "NAME", requires = "document")]
@@ -171,7 +171,7 @@ fn first_request(args: &TryArgs, version: &RuleVersion) -> anyhow::Result<Reques
     }
     let carried = args.carried.as_deref().map(serde_json::from_str::<Map<String, Value>>).transpose();
     let carried = carried.context(r#"--carried must be a JSON object, such as '{"name": "Lamp"}'"#)?;
-    let carried = carried.map(|values| Value::Object(values).to_string()).unwrap_or_default();
+    let carried = carried.map_or_default(|values| Value::Object(values).to_string());
     Ok(Request { rules: args.rule.clone(), carried, ..Request::default() })
 }
 

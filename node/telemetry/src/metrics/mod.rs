@@ -46,7 +46,7 @@ pub(super) fn install(otlp: Option<MetricExporter>, resource: Resource) -> anyho
 
 /// All metrics in the Prometheus text format 0.0.4. Does no I/O, so it also works while the disk hangs.
 pub fn prometheus_text() -> String {
-    let families = REGISTRY.get().map(Registry::gather).unwrap_or_default();
+    let families = REGISTRY.get().map_or_default(Registry::gather);
     TextEncoder::new().encode_to_string(&families).unwrap_or_else(|error| {
         tracing::error!(%error, "cannot encode the metrics");
         String::new()

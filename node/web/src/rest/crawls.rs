@@ -271,7 +271,7 @@ pub(super) async fn active(call: Call) -> Result<Json<ActiveCrawls>, Error> {
     let mut crawls = Vec::new();
     for job in call.all_jobs().await? {
         if is_id(&job.name) && !matches!(job.state(), JobState::Finished | JobState::Cancelled) {
-            let url = job.seeds.first().map(|seed| redact::url_and_query(seed)).unwrap_or_default();
+            let url = job.seeds.first().map_or_default(|seed| redact::url_and_query(seed));
             crawls.push(ActiveCrawl { id: job.name, team_id: "", url });
         }
     }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use data_encoding::BASE64;
 use dolomedes_crawl::crawl::{Diagnostics, Outline, SinglePage};
 use dolomedes_document::scan::ContentType;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_items::Input;
 use dolomedes_results::{
     Record,
@@ -152,7 +153,7 @@ impl Document {
 
     pub(super) fn of_record(record: Record, formats: &Formats) -> Self {
         let mut document = Self::default();
-        let Ok(url) = Url::parse(&record.url) else {
+        let Ok(url) = Url::parse_as_written(&record.url) else {
             return Self { warning: Some("the record of this page is damaged".to_owned()), ..document };
         };
         let mut diagnostics = Diagnostics::default();

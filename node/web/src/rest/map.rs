@@ -6,7 +6,7 @@ use axum::Json;
 use dolomedes_crawl::crawl::Scrape;
 use dolomedes_document::{
     sitemap::{self, SitemapFormat, SitemapLimits},
-    url::{CanonicalRules, registrable_domain, route::page_url},
+    url::{AsWritten as _, CanonicalRules, registrable_domain, route::page_url},
 };
 use dolomedes_items::Input;
 use schemars::JsonSchema;
@@ -48,7 +48,7 @@ impl Links {
         let limits = SitemapLimits::default();
         let report = sitemap::read_fetched(&input.body, Some(&input.url), charset, &limits, &mut |found| {
             if let sitemap::Found::Entry(entry) = found {
-                entries.extend(input.url.join(&entry.loc));
+                entries.extend(input.url.join_as_written(&entry.loc));
             }
         });
         if report.format != SitemapFormat::Index {
@@ -62,8 +62,9 @@ impl Links {
     }
 
     fn add(&mut self, link: &str) {
-        let Some(mut url) =
-            Url::parse(link).ok().and_then(|url| page_url(url, &CanonicalRules::default(), true).ok())
+        let Some(mut url) = Url::parse_as_written(link)
+            .ok()
+            .and_then(|url| page_url(url, &CanonicalRules::default(), true).ok())
         else {
             return;
         };

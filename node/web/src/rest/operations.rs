@@ -114,7 +114,7 @@ pub(super) fn document() -> Value {
     let error = json!({"description": "An error", "content": reply::<ErrorReply>(&mut generator)});
     let mut paths = json!({});
     for Operation { method, path, summary, input, output, .. } in all() {
-        let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        let in_path = path.split('/').filter_map(|part| part.strip_circumfix('{', '}'));
         let mut parameters: Vec<Value> = in_path
             .map(|name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string", "pattern": schemas::JOB_NAME}}))
             .collect();

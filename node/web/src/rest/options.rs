@@ -167,7 +167,8 @@ impl PageOptions {
                 HeaderName::try_from(&name).ok().filter(|name| !OWN_HEADERS.contains(&name.as_str()));
             let refused =
                 || Error::bad(format!("the header `{}` cannot be sent; remove it", redact::excerpt(&name)));
-            let (name, value) = parsed.zip(HeaderValue::try_from(value).ok()).ok_or_else(refused)?;
+            let (name, value) =
+                parsed.zip(HeaderValue::from_bytes(value.as_bytes()).ok()).ok_or_else(refused)?;
             headers.try_insert(name, value).map_err(|_| refused())?;
         }
         let mut text = options
@@ -379,8 +380,7 @@ mod tests {
             let error = PageOptions::take(&mut options)
                 .and_then(|_| options.finish())
                 .err()
-                .map(|it| it.text)
-                .unwrap_or_default();
+                .map_or_default(|it| it.text);
             assert!(
                 error.contains(expected)
                     && error.is_empty() == expected.is_empty()

@@ -268,7 +268,7 @@ impl Call {
 fn convert(records: Vec<Record>, formats: &Formats, redirects: Option<&Redirects>) -> Vec<Document> {
     let mut documents = Vec::new();
     for record in records {
-        let mut sources = redirects.map(|redirects| redirects.sources(&record)).unwrap_or_default();
+        let mut sources = redirects.map_or_default(|redirects| redirects.sources(&record));
         if !formats.is_batch {
             sources.truncate(1);
         }

@@ -209,7 +209,7 @@ impl Sender {
     async fn attempt(&self, name: &str, version: u64, stored: &[u8]) -> anyhow::Result<()> {
         let (mut webhook, now_ms): (Webhook, _) =
             (serde_json::from_slice(stored)?, self.server.node.now_ms());
-        let job = name.strip_prefix(PREFIX).unwrap_or(name);
+        let job = name.trim_prefix(PREFIX);
         let queue = format!("{JOB_PREFIX}{job}");
         let Some((info, _)) = self.server.node.queue(self.server.node.group_of(&queue), &queue).await? else {
             return self.store(name, version, None).await.map(drop);

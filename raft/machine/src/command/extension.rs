@@ -229,7 +229,7 @@ mod tests {
         let nested = once(CLIENT, 2, once(CLIENT, 3, example("a")));
         for command in [*checkpoint, *single_once, unknown(), once(CLIENT, 1, unknown()), nested] {
             let replies = apply(&[Command::OpenClient { client: CLIENT }, command]);
-            assert!(matches!(replies[1], Reply::Refused(Refusal::Invalid(_))), "{replies:?}");
+            std::assert_matches!(replies[1], Reply::Refused(Refusal::Invalid(_)), "{replies:?}");
         }
     }
 

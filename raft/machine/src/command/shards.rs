@@ -38,7 +38,7 @@ pub fn slot_of(key: &[u8]) -> u32 {
     let authority = key.rsplit(|byte| *byte == b'/').next().unwrap_or(key);
     let port = authority.iter().rposition(|byte| !byte.is_ascii_digit()).filter(|at| authority[*at] == b':');
     let name = &authority[..port.unwrap_or(authority.len())];
-    let name = name.strip_prefix(b"www.").unwrap_or(name);
+    let name = name.trim_prefix(b"www.");
     (xxhash_rust::xxh3::xxh3_64(name) % SLOTS as u64) as u32
 }
 

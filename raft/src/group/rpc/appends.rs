@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::{
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError},
-    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendError, AppendResult},
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -37,7 +37,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 /// for the largest entry at 0.5 Mbit/s.
 const MAX_SENDING_TIME: Duration = Duration::from_secs(45);
 
-type Answer = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Answer = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// The stream to one follower; `None` while there is none.
 pub(super) struct Appends {
@@ -214,7 +214,7 @@ where
         match &answer {
             Ok(Some(upto)) => self.home.acknowledged = self.home.acknowledged.max(Some(upto.index)),
             // The disk was rolled back or ignored an fsync. openraft assumes that acknowledged entries persist.
-            Err(StreamAppendError::Conflict(at)) if Some(at.index) <= self.home.acknowledged => {
+            Err(AppendError::Conflict { log_id: at, .. }) if Some(at.index) <= self.home.acknowledged => {
                 let node = self.home.target;
                 self.home.outdated.send_modify(|last| *last = Outdated { node, noticed: last.noticed + 1 });
                 let detail = format!("its log was rolled back to before entry {}", at.index);

@@ -89,7 +89,7 @@ impl Failover {
     /// Whether another voter has a longer log, or an equal log and a lower number. A pre-vote reveals its last log id
     /// without side effects.
     async fn comes_before(&self, voter: u64, own: u64, asked: &VoteRequest<Types>) -> bool {
-        let request = wire::encode_request(self.group, &Request::PreVote(asked.clone()));
+        let request = wire::encode_request(self.group, &Request::PreVote(asked.clone().into()));
         let Ok(answer) = self.transport.call(voter, Lane::Control, request, PRE_VOTE_TIMEOUT).await else {
             return false;
         };

@@ -4,13 +4,12 @@ use std::{
     collections::BTreeMap,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::{Handler, Lane, NodeNumber, PeerStream, Pending};
 use futures_util::{StreamExt, future::join_all, stream};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult, VoteResponse};
+use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::{
     runtime::Handle,
     sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},
@@ -20,7 +19,7 @@ use tokio::{
 
 use super::{
     super::{
-        Consensus, Group, LeadershipSwitch,
+        Consensus, Group,
         contact::Contact,
         discard::{Discarded, NEEDS_SNAPSHOT},
         election::{Election, IN_PROGRESS},
@@ -38,12 +37,6 @@ use crate::command::LogTime;
 /// Requests in flight per stream. This exceeds openraft's own limit.
 const PIPELINED: usize = 128;
 
-/// Timeout for applying pending entries before a snapshot is installed. The sender then retries.
-const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
-/// Poll interval during that wait.
-const QUIET_CHECK: Duration = Duration::from_millis(2);
-/// How long the answer to a heartbeat waits for a running sync.
-const HEARTBEAT_WAIT: Duration = Duration::from_millis(10);
 const UNKNOWN: &str = "this snapshot was not offered";
 
 /// Dispatches RPCs to a node's groups.
@@ -146,12 +139,10 @@ pub(in crate::group) struct Endpoint {
     failover: Failover,
     pub(in crate::group) contact: Arc<Contact>,
     stamper: Arc<Stamper>,
-    /// Held for reading by every request with entries until it is answered.
+    /// Held for reading by every request with entries until it is answered, and for writing while the replica is discarded.
     gate: Arc<RwLock<()>>,
     discarded: Discarded,
     pub(in crate::group) election: Election,
-    /// Off while the disk is stalled.
-    switch: LeadershipSwitch,
     /// One stream per peer: a new one replaces the one before.
     streams: Mutex<BTreeMap<NodeNumber, AbortHandle>>,
 }
@@ -172,12 +163,7 @@ impl Paused {
 }
 
 impl Endpoint {
-    pub(in crate::group) fn new(
-        peers: Peers,
-        raft: Consensus,
-        snapshots: PathBuf,
-        switch: LeadershipSwitch,
-    ) -> Self {
+    pub(in crate::group) fn new(peers: Peers, raft: Consensus, snapshots: PathBuf) -> Self {
         let Peers { group, transport, stamper, contact, shared, election, .. } = peers;
         Self {
             group,
@@ -188,7 +174,6 @@ impl Endpoint {
             contact,
             discarded: shared.discarded.clone(),
             election,
-            switch,
             incoming: Arc::default(),
             runtime: Handle::current(),
             gate: Arc::new(RwLock::new(())),
@@ -224,18 +209,13 @@ impl Endpoint {
         own(from, sender)?;
         match request {
             Request::Append(request, log_time) => {
-                let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-                let (prev, committed) = (request.prev_log_id, request.leader_commit.map(|id| id.index));
+                let committed = request.leader_commit.map(|id| id.index);
                 let arrived = Instant::now();
                 let pass = if request.entries.is_empty() { None } else { Some(self.gate.read().await) };
                 if pass.is_some() && self.discarded.get() {
                     return Err(NEEDS_SNAPSHOT.to_owned());
                 }
-                let response = match pass {
-                    Some(_) => self.raft.append_entries(request).await.map_err(stopped)?,
-                    None => self.heartbeat(request).await?,
-                };
-                let answer = response.into_stream_result(prev, last);
+                let answer = self.raft.append_entries(request).await.map_err(stopped)?;
                 if answer.is_ok() {
                     self.stamper.hear(log_time);
                     self.contact.on_append(from, arrived, committed);
@@ -243,11 +223,13 @@ impl Endpoint {
                 Ok(wire::encode_appended(&answer))
             }
             Request::Vote(request) => {
-                self.election.on_vote_request(&request);
-                Self::voted(self.raft.vote(request).await)
+                self.election.on_vote_request(request.is_transfer);
+                Self::voted(self.raft.vote(request.for_voter(self.own_vote().await?)).await)
             }
             Request::PreVote(_) if self.election.is_in_progress() => Err(IN_PROGRESS.to_owned()),
-            Request::PreVote(request) => Self::voted(self.raft.pre_vote(request).await),
+            Request::PreVote(request) => {
+                Self::voted(self.raft.pre_vote(VoteRequest::new(request.vote, request.last_log_id)).await)
+            }
             Request::Transfer(request) => {
                 self.contact.on_lease_ended();
                 let response = self.raft.handle_transfer_leader(request).await;
@@ -259,23 +241,8 @@ impl Endpoint {
         }
     }
 
-    /// openraft answers a heartbeat only after all earlier entries are synced, so slow disks would end the leader's lease.
-    /// The answer acknowledges no entries. It only has to say that this node still follows that leader.
-    async fn heartbeat(
-        &self,
-        request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, String> {
-        let leader = request.vote;
-        let follows = async {
-            tokio::time::sleep(HEARTBEAT_WAIT).await;
-            let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-            vote.is_ok_and(|vote| vote == leader) && self.switch.is_allowed()
-        };
-        tokio::select! {
-            biased;
-            response = self.raft.append_entries(request) => response.map_err(stopped),
-            true = follows => Ok(AppendEntriesResponse::Success),
-        }
+    async fn own_vote(&self) -> Result<Vote, String> {
+        self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)
     }
 
     fn voted(answer: Result<VoteResponse<Types>, impl ToString>) -> Result<Bytes, String> {
@@ -285,7 +252,7 @@ impl Endpoint {
     /// One step of receiving a snapshot.
     async fn receive(&self, vote: Vote, step: Step) -> Result<Bytes, String> {
         let mut incoming = self.incoming.lock().await;
-        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        let own = self.own_vote().await?;
         if own > vote {
             return Ok(progress(own, None));
         }
@@ -322,13 +289,6 @@ impl Endpoint {
                     *incoming = Some(transfer);
                     return Ok(progress(own, incoming.as_ref()));
                 }
-                let (_closed, transfer) = match self.quiet(vote, &transfer.meta).await {
-                    Ok(closed) => (closed, transfer),
-                    Err(reason) => {
-                        *incoming = Some(transfer);
-                        return Err(reason);
-                    }
-                };
                 let (meta, snapshot) = transfer.finished();
                 let snapshot = Snapshot { meta, snapshot };
                 let installed = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
@@ -336,38 +296,6 @@ impl Endpoint {
             }
         }
         Ok(progress(own, incoming.as_ref()))
-    }
-
-    /// Blocks new entries while the guard lives, and waits until the existing ones are applied.
-    ///
-    /// openraft panics (its issue 2116) if it has to apply entries that an installed snapshot has replaced.
-    async fn quiet(&self, vote: Vote, meta: &SnapshotMeta) -> Result<OwnedRwLockWriteGuard<()>, String> {
-        let closed = self.gate.clone().write_owned().await;
-        // All of a snapshot is committed. A new leader's heartbeats say so only after its first commit, which may need this
-        // replica.
-        let heartbeat = AppendEntriesRequest {
-            vote,
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: meta.last_log_id,
-        };
-        self.raft.append_entries(heartbeat).await.map_err(stopped)?;
-        let applied = async {
-            loop {
-                let written = self.raft.watch_log_progress().get();
-                let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
-                // Entries from an earlier leader are not applied until this one confirms them.
-                let waiting = written.filter(|written| written.vote == own).and_then(|at| at.last_log_id);
-                if self.raft.watch_apply_progress().get() >= waiting {
-                    return Ok(());
-                }
-                tokio::time::sleep(QUIET_CHECK).await;
-            }
-        };
-        match tokio::time::timeout(QUIET_TIMEOUT, applied).await {
-            Ok(quiet) => quiet.map(|()| closed),
-            Err(_) => Err("entries are still being applied".to_owned()),
-        }
     }
 
     fn accept(&self, from: NodeNumber, stream: PeerStream) -> Result<(), String> {
@@ -444,7 +372,7 @@ async fn take_appends(
         };
         let arrived = Instant::now();
         let committed = request.leader_commit.map(|id| id.index);
-        // A request without entries cannot conflict with a snapshot installation.
+        // A request without entries cannot conflict with discarding.
         let _guard =
             if request.entries.is_empty() { None } else { Some(gate.lock.clone().read_owned().await) };
         if gate.discarded.get() {
@@ -456,7 +384,6 @@ async fn take_appends(
     let mut answers = std::pin::pin!(raft.stream_append(requests));
     while let Some(Ok(answer)) = answers.next().await {
         let pass = passed.recv().await;
-        let answer: StreamAppendResult<Types> = answer;
         if let (Ok(_), Some(request)) = (&answer, &pass) {
             stamper.hear(request.log_time);
             contact.on_append(from, request.arrived, request.committed);

@@ -12,8 +12,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, stream_append_sequential},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tokio::sync::watch;
@@ -27,12 +27,11 @@ use super::{
         snapshot::SnapshotData,
         stamper::Stamper,
         state::Shared,
-        timeout,
         types::{Snapshot, Types, Vote},
     },
     appends::{Appends, Outdated},
     send::SnapshotSender,
-    wire::{self, Request},
+    wire::{self, Candidacy, Request},
 };
 
 /// Creates a [`Peer`] per node and purpose.
@@ -103,7 +102,7 @@ impl Peer {
         } else {
             transport.call(*target, Lane::Control, request, deadline)
         };
-        let answer: Bytes = timeout::waived(call).await.map_err(failed)?;
+        let answer: Bytes = call.await.map_err(failed)?;
         read(&answer).map_err(|error| NetworkError::from_string(format!("node {target}: {error}")).into())
     }
 }
@@ -125,12 +124,11 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let beginning = request.prev_log_id.is_none();
         let request = Request::Append(request, self.appends.stamper.tell());
         let answer = self.ask(&request, self.peers.contact.heartbeat_timeout, wire::decode_appended).await?;
-        let answer = AppendEntriesResponse::from(answer);
-        if beginning && answer.is_conflict() {
+        if beginning && matches!(answer, Err(AppendError::Conflict { .. })) {
             // Nothing can conflict with the beginning of the log, and openraft relies on it.
             return Err(
                 NetworkError::from_string("a follower reported a conflict at the start of the log").into()
@@ -143,10 +141,7 @@ impl RaftNetworkV2<Types> for Peer {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -158,8 +153,9 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.peers.election.on_vote_request(&request);
-        self.ask(&Request::Vote(request), VOTE_TIMEOUT, wire::decode_voted).await
+        let candidacy = Candidacy::from(request);
+        self.peers.election.on_vote_request(candidacy.is_transfer);
+        self.ask(&Request::Vote(candidacy), VOTE_TIMEOUT, wire::decode_voted).await
     }
 
     async fn pre_vote(
@@ -170,7 +166,7 @@ impl RaftNetworkV2<Types> for Peer {
         if self.peers.election.is_in_progress() {
             return Err(Unreachable::from_string(IN_PROGRESS).into());
         }
-        self.ask(&Request::PreVote(request), option.hard_ttl(), wire::decode_voted).await
+        self.ask(&Request::PreVote(request.into()), option.hard_ttl(), wire::decode_voted).await
     }
 
     async fn transfer_leader(

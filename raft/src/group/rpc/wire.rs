@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use dolomedes_storage::codec::{DecodeError, Decoder, Encoder};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::super::{
     format::{decode_entry, encode_entry, put_log_id, put_stored, take_log_id, take_stored},
-    types::{SnapshotMeta, Types, Vote},
+    types::{LogId, SnapshotMeta, Types, Vote},
 };
 use crate::command::LogTime;
 pub use crate::compat::wire::*;
@@ -34,9 +34,9 @@ pub enum Request {
     /// A heartbeat, or entries outside of a stream; and the log time, if the leader knows it already.
     Append(AppendEntriesRequest<Types>, Option<LogTime>),
     /// Requests a vote.
-    Vote(VoteRequest<Types>),
+    Vote(Candidacy),
     /// Whether a vote would be granted.
-    PreVote(VoteRequest<Types>),
+    PreVote(Candidacy),
     /// Transfers leadership.
     Transfer(TransferLeaderRequest<Types>),
     /// Offers a snapshot and asks for the receiver's progress.
@@ -45,6 +45,40 @@ pub enum Request {
     Piece(Chunk),
     /// Installs the snapshot after its last chunk.
     Install(Install),
+}
+
+/// A request for a vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Candidacy {
+    /// The candidate's vote.
+    pub vote: Vote,
+    /// The candidate's last entry.
+    pub last_log_id: Option<LogId>,
+    /// Whether the leader of the term before has given up its lease for this election.
+    pub is_transfer: bool,
+}
+
+impl Candidacy {
+    /// The request for a voter whose vote is `own`.
+    ///
+    /// openraft wants the vote of the leader that has given up its lease. A term has one leader, so a voter that follows the
+    /// leader of the term before has that vote itself. Any other leader's lease still holds.
+    pub fn for_voter(self, own: Vote) -> VoteRequest<Types> {
+        let follows_that_leader =
+            own.committed && own.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        let mut request = VoteRequest::new(self.vote, self.last_log_id);
+        if self.is_transfer && follows_that_leader {
+            request.leadership_transfer_from = Some(own);
+        }
+        request
+    }
+}
+
+impl From<VoteRequest<Types>> for Candidacy {
+    fn from(request: VoteRequest<Types>) -> Self {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
 }
 
 /// Offers a snapshot.
@@ -155,15 +189,17 @@ fn put_time(encoder: &mut Encoder, log_time: Option<LogTime>) {
     encoder.option(log_time, |encoder, log_time| _ = encoder.uint(log_time));
 }
 
-fn put_vote_request(encoder: &mut Encoder, request: &VoteRequest<Types>) {
-    put_vote(encoder, &request.vote);
-    encoder.option(request.last_log_id.as_ref(), put_log_id).bool(request.leadership_transfer);
+fn put_candidacy(encoder: &mut Encoder, candidacy: &Candidacy) {
+    put_vote(encoder, &candidacy.vote);
+    encoder.option(candidacy.last_log_id.as_ref(), put_log_id).bool(candidacy.is_transfer);
 }
 
-fn take_vote_request(decoder: &mut Decoder<'_>) -> Result<VoteRequest<Types>, DecodeError> {
-    let mut request = VoteRequest::new(take_vote(decoder)?, decoder.option(take_log_id)?);
-    request.leadership_transfer = decoder.bool()?;
-    Ok(request)
+fn take_candidacy(decoder: &mut Decoder<'_>) -> Result<Candidacy, DecodeError> {
+    Ok(Candidacy {
+        vote: take_vote(decoder)?,
+        last_log_id: decoder.option(take_log_id)?,
+        is_transfer: decoder.bool()?,
+    })
 }
 
 /// The bytes of a request of `group`.
@@ -184,7 +220,7 @@ pub fn encode_request(group: u32, request: &Request) -> Bytes {
             put_append(&mut encoder, request);
             put_time(&mut encoder, *log_time);
         }
-        Request::Vote(request) | Request::PreVote(request) => put_vote_request(&mut encoder, request),
+        Request::Vote(request) | Request::PreVote(request) => put_candidacy(&mut encoder, request),
         Request::Transfer(request) => {
             put_vote(&mut encoder, request.from_leader());
             encoder.uint(*request.to_node_id()).option(request.last_log_id(), put_log_id);
@@ -212,8 +248,8 @@ pub fn decode_request(bytes: &Bytes) -> Result<(u32, Request), DecodeError> {
     let (kind, group) = (decoder.u8()?, decoder.uint32()?);
     let request = match kind {
         APPEND => Request::Append(take_append(&mut decoder, bytes)?, decoder.option(Decoder::uint)?),
-        VOTE => Request::Vote(take_vote_request(&mut decoder)?),
-        PRE_VOTE => Request::PreVote(take_vote_request(&mut decoder)?),
+        VOTE => Request::Vote(take_candidacy(&mut decoder)?),
+        PRE_VOTE => Request::PreVote(take_candidacy(&mut decoder)?),
         TRANSFER => {
             let (from, to) = (take_vote(&mut decoder)?, decoder.uint()?);
             Request::Transfer(TransferLeaderRequest::new(from, to, decoder.option(take_log_id)?))
@@ -311,25 +347,25 @@ pub fn decode_append(bytes: &Bytes) -> Result<(AppendEntriesRequest<Types>, Opti
 }
 
 /// Encodes the response to an append, in a stream or not.
-pub fn encode_appended(result: &StreamAppendResult<Types>) -> Bytes {
+pub fn encode_appended(result: &AppendResult<Types>) -> Bytes {
     let mut encoder = Encoder::versioned(VERSION);
     match result {
         Ok(upto) => {
             encoder.u8(0).option(upto.as_ref(), put_log_id);
         }
-        Err(StreamAppendError::Conflict(at)) => put_log_id(encoder.u8(1), at),
-        Err(StreamAppendError::HigherVote(vote)) => put_vote(encoder.u8(2), vote),
+        Err(AppendError::Conflict { log_id, hint: _ }) => put_log_id(encoder.u8(1), log_id),
+        Err(AppendError::HigherVote(vote)) => put_vote(encoder.u8(2), vote),
     }
     encoder.finish().into()
 }
 
 /// Decodes the output of [`encode_appended`].
-pub fn decode_appended(bytes: &[u8]) -> Result<StreamAppendResult<Types>, DecodeError> {
+pub fn decode_appended(bytes: &[u8]) -> Result<AppendResult<Types>, DecodeError> {
     let mut decoder = versioned("the answer to an append", bytes)?;
     let result = match decoder.u8()? {
         0 => Ok(decoder.option(take_log_id)?),
-        1 => Err(StreamAppendError::Conflict(take_log_id(&mut decoder)?)),
-        2 => Err(StreamAppendError::HigherVote(take_vote(&mut decoder)?)),
+        1 => Err(AppendError::Conflict { log_id: take_log_id(&mut decoder)?, hint: None }),
+        2 => Err(AppendError::HigherVote(take_vote(&mut decoder)?)),
         _ => return Err(decoder.error("this kind of answer is not supported by this release")),
     };
     decoder.finish()?;

@@ -17,7 +17,7 @@ fn file(version: u64) -> Vec<u8> {
 
 /// Sends at most `most` bytes of a version of the file, from where `Range` says. It ignores `If-Range`.
 fn part(request: &Request, version: u64, most: usize) -> Answer {
-    let range = request.header("range").and_then(|range| range.strip_prefix("bytes=")?.strip_suffix('-'));
+    let range = request.header("range").and_then(|range| range.strip_circumfix("bytes=", '-'));
     let from: usize = range.map_or(0, |from| from.parse().unwrap());
     let status = match range {
         Some(_) => format!("206 Partial Content\r\nContent-Range: bytes {from}-{}/{LENGTH}", LENGTH - 1),

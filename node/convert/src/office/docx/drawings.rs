@@ -56,10 +56,7 @@ fn series(chart: Node<'_>) -> String {
             }
         }
 
-        html += &format!(
-            "<table><tr><th><th>{}",
-            find(series, "tx").map(|it| text_in(it, "v")).unwrap_or_default()
-        );
+        html += &format!("<table><tr><th><th>{}", find(series, "tx").map_or_default(|it| text_in(it, "v")));
         for [category, value] in rows.values() {
             html += &format!("<tr><td>{}<td>{}", category.join(" "), value.join(" "));
         }

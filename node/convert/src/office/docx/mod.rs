@@ -161,7 +161,7 @@ impl Writer<'_> {
             for (id, label) in &notes.cited {
                 let Some(note) = by_id.remove(id.as_str()) else { continue };
                 let text = writer.blocks(note, true);
-                html += &format!("<p>{label} {}", text.strip_prefix("<p>").unwrap_or(&text));
+                html += &format!("<p>{label} {}", text.trim_prefix("<p>"));
             }
             html
         })

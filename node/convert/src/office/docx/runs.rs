@@ -71,7 +71,7 @@ impl Writer<'_> {
                 "r" => self.run(node, link, spans),
                 "hyperlink" => {
                     let target = attribute(node, "id").and_then(|id| self.part.relationships.get(id));
-                    let anchor = attribute(node, "anchor").map(|it| format!("#{it}")).unwrap_or_default();
+                    let anchor = attribute(node, "anchor").map_or_default(|it| format!("#{it}"));
                     let url = target.map(|it| format!("{}{anchor}", it.target));
                     self.collect(node, url.as_deref(), spans);
                 }
@@ -158,7 +158,7 @@ impl Writer<'_> {
             "tab" | "ptab" => " ".into(),
             "br" | "cr" => "<br>".into(),
             "noBreakHyphen" => "-".into(),
-            "ruby" => find(node, "rubyBase").map(|base| self.inline(base)).unwrap_or_default(),
+            "ruby" => find(node, "rubyBase").map_or_default(|base| self.inline(base)),
             "footnoteReference" | "endnoteReference" => self.cite(node),
             "drawing" | "pict" | "object" => self.drawing(node),
             _ => String::new(),

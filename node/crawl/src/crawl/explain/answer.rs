@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_raft::{
     command::{QueueState, shortfalls::Shortfall},
     machine::read::Place,
@@ -264,7 +265,8 @@ fn queued(facts: &Facts, place: &Place, runner: Runner<'_>) -> Verdict {
 }
 
 fn not_linked(facts: &Facts, notes: &mut Vec<String>) -> Verdict {
-    let has_same_path = |url: &str| Url::parse(url).is_ok_and(|url| url.path() == facts.url.path());
+    let has_same_path =
+        |url: &str| Url::parse_as_written(url).is_ok_and(|url| url.path() == facts.url.path());
     if facts.folds_twins
         && let Some(twin) = facts.similar.iter().find(|url| has_same_path(url))
     {

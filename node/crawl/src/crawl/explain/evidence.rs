@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_results::{Lines, PAGES_FILE, Record};
 use dolomedes_sink::{part::split_kept, record::SkippedLink, sink::SkipLog};
 use serde::{Deserialize, Serialize};
@@ -38,7 +39,7 @@ impl Evidence {
             })?;
         }
         // An action is stored without its tokens.
-        let parsed = url::Url::parse(url).ok();
+        let parsed = url::Url::parse_as_written(url).ok();
         let bare = url.split('?').next().unwrap_or_default();
         each_line(&SkipLog::path(sinks), 0, bare, "?", |line| {
             let skip = serde_json::from_slice::<SkippedLink<'static>>(line).ok();

@@ -2,7 +2,9 @@
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use dolomedes_document::url::{CanonicalRules, OutReason, Verdict, fingerprint, host_key, route::page_url};
+use dolomedes_document::url::{
+    AsWritten as _, CanonicalRules, OutReason, Verdict, fingerprint, host_key, route::page_url,
+};
 use dolomedes_raft::{
     command::{QueueId, QueueState},
     machine::read::{KeyInfo, Place, State},
@@ -147,7 +149,11 @@ impl Lookup<'_> {
                 Some(referrer) => {
                     chain.push(referrer.to_owned());
                     // In a recrawl, it may be queued again.
-                    let found = Url::parse(referrer).ok().map(|url| self.find(&url)).transpose()?.flatten();
+                    let found = Url::parse_as_written(referrer)
+                        .ok()
+                        .map(|url| self.find(&url))
+                        .transpose()?
+                        .flatten();
                     let found = found.map(|(_, payload)| payload);
                     let found = found.or_else(|| (self.elsewhere)(fingerprint(referrer, self.hash_seed)));
                     next = found.and_then(|payload| Task::decode(&payload).ok());

@@ -1,6 +1,6 @@
 //! Applies a visit's briefing, and collects its [`Evidence`] and its omissions.
 
-use dolomedes_document::url::action;
+use dolomedes_document::url::{AsWritten as _, action};
 use dolomedes_netproto::fetch::{Fetched, redirect};
 use dolomedes_sink::record::SkipReason;
 use http::header;
@@ -174,8 +174,12 @@ impl Stages {
     }
 
     fn has_plain_twin(&self, plan: &Plan<'_>) -> bool {
-        let twin =
-            plan.work.task.url.strip_prefix("https").and_then(|rest| Url::parse(&format!("http{rest}")).ok());
+        let twin = plan
+            .work
+            .task
+            .url
+            .strip_prefix("https")
+            .and_then(|rest| Url::parse_as_written(&format!("http{rest}")).ok());
         twin.is_some_and(|twin| {
             plan.work.task.referrer_url() == Some(twin.as_str())
                 || self.plain_pages.contains(self.links.fingerprint(twin.as_str()))

@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use dolomedes_document::url::{
+    AsWritten as _,
     canonical::{self, CanonicalError},
     host_key::{host_key, www_twin},
     scope::{OutReason, SeedIndex, Verdict},
@@ -63,7 +64,7 @@ impl<'a> Source<'a> {
         } else if task.is_seed() {
             rules.own_root(url).or_else(|| rules.moved_root(url))
         } else {
-            task.scope_root().and_then(|root| Url::parse(root).ok())
+            task.scope_root().and_then(|root| Url::parse_as_written(root).ok())
         };
         let root_scope = root.as_ref().map(|root| {
             let seeds: Vec<Url> = www_twin(root).into_iter().chain([root.clone()]).collect();
@@ -280,7 +281,7 @@ impl<'a> Source<'a> {
         if identity != as_written && is_known(identity) {
             return LinkVerdict::Known(identity);
         }
-        let written = (identity != as_written).then(|| Url::parse(link).ok()).flatten();
+        let written = (identity != as_written).then(|| Url::parse_as_written(link).ok()).flatten();
         if let Some(reason) = rules.action(written.as_ref().unwrap_or(&url)) {
             return LinkVerdict::Skipped(reason);
         }

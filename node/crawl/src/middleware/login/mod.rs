@@ -10,6 +10,7 @@ mod settings;
 use std::{sync::Arc, time::Duration};
 
 use dolomedes_document::scan::ContentType;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_items::on_pool;
 use dolomedes_netproto::fetch::{FailureKind, Fetched, redirect};
 use dolomedes_rules::Page;
@@ -100,7 +101,7 @@ impl Origin {
         let call = check.page;
         let landing = self.landing.clone().or_else(|| check.login.settings.landing(&call.request.url));
         let own = (doubt == Doubt::Unmarked).then(|| call.request.url.clone());
-        let referrer = call.referrer.and_then(|text| Url::parse(text).ok());
+        let referrer = call.referrer.and_then(|text| Url::parse_as_written(text).ok());
         [landing, referrer, self.served.clone(), own].into_iter().flatten().collect()
     }
 }
@@ -247,7 +248,7 @@ impl Login {
 
     async fn fetch<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> Reply {
         let url = &call.request.url;
-        let Ok(login_url) = url.join(&self.settings.url) else {
+        let Ok(login_url) = url.join_as_written(&self.settings.url) else {
             return Reply::failed_login(LoginFailure::Refused, "the login's `url` is invalid".into());
         };
         let check = Check { login: self, login_url: &login_url, page: &call, next };

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use dolomedes_document::url::pattern;
+use dolomedes_document::url::{AsWritten as _, pattern};
 use dolomedes_options::{document::read_text, file::check_key};
 use dolomedes_rules::{CssSelector, Form, Page};
 use memchr::memmem;
@@ -190,7 +190,7 @@ impl Settings {
 
     /// The page at which a login ends, if `success` names its path.
     pub(super) fn landing(&self, site: &Url) -> Option<Url> {
-        site.join(self.success.url.as_ref().filter(|part| part.starts_with('/'))?).ok()
+        site.join_as_written(self.success.url.as_ref().filter(|part| part.starts_with('/'))?).ok()
     }
 
     pub(super) fn shows_member(&self, page: &Page<'_>, _: u16) -> bool {

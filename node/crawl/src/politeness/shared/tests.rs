@@ -237,8 +237,9 @@ fn a_retry_after_and_a_turn_outlive_their_node() {
     world.is_reporting[0] = true;
     world.add(1, limits(0, 0, 1), 1);
     world.run(6_000);
-    assert!(
-        matches!((&world.sent[..], &world.refusals[..]), ([_], [50_000..56_000])),
+    std::assert_matches!(
+        (&world.sent[..], &world.refusals[..]),
+        ([_], [50_000..56_000]),
         "{:?}",
         world.refusals
     );

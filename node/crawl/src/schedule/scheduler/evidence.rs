@@ -1,7 +1,7 @@
 //! Briefs each visit on the doubts about its host, and feeds its evidence back to them.
 
 use bytes::Bytes;
-use dolomedes_document::url::{action, pattern::UrlPatterns};
+use dolomedes_document::url::{AsWritten as _, action, pattern::UrlPatterns};
 use dolomedes_raft::command::MessageId;
 use url::Url;
 
@@ -42,7 +42,7 @@ fn pattern_on_trial(work: &LeasedTask, revisit: Option<&Revisit>, allowed: &[Url
     {
         return None;
     }
-    Some(action::link_pattern(&work.url, Url::parse(work.task.referrer_url()?).ok()?.path()))
+    Some(action::link_pattern(&work.url, Url::parse_as_written(work.task.referrer_url()?).ok()?.path()))
 }
 
 impl Host {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_raft::command::{Grant, LeaseRef, MessageId};
 use url::Url;
 
@@ -56,7 +57,8 @@ impl HostScheduler {
                 host.revisits.insert(message.id, revisit);
             }
             let task = Task::decode_with_details(&message.payload).ok();
-            let Some((url, (task, details))) = task.and_then(|it| Some((Url::parse(&it.0.url).ok()?, it)))
+            let Some((url, (task, details))) =
+                task.and_then(|it| Some((Url::parse_as_written(&it.0.url).ok()?, it)))
             else {
                 unreadable.push(message.id);
                 continue;
@@ -93,7 +95,7 @@ impl HostScheduler {
         let id = self.next_id;
         self.next_id += 1;
         self.claim_size.on_host(grant.note.as_ref().map_or(0, Bytes::len));
-        let mut note = grant.note.as_deref().map(HostState::decode).unwrap_or_default();
+        let mut note = grant.note.as_deref().map_or_default(HostState::decode);
         if self.identity.is_some_and(|identity| !note.session.continue_as(identity)) {
             // A file that is absent or unreachable is so for every user agent.
             note.robots.take_if(|verdict| matches!(verdict.kind(), VerdictKind::Rules | VerdictKind::Stale));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dolomedes_document::url::AsWritten as _;
 use url::Url;
 
 use super::{HostId, HostScheduler};
@@ -43,7 +44,7 @@ impl HostScheduler {
                 candidates.into_iter().flatten().find(allowed).unwrap_or_else(|| next.clone()),
             ));
         };
-        let url = Url::parse(url).ok().filter(allowed);
+        let url = Url::parse_as_written(url).ok().filter(allowed);
         if url.is_none() {
             self.handle_probe(id, probe, next, FetchResult::Abandoned, None, now);
         }

@@ -94,7 +94,9 @@ impl Account {
 
     async fn send_within_budget(&self, sender: &Sender<'_>, call: Call<'_>) -> Result<Reply, Withheld> {
         let attempts = &sender.requester.attempts;
-        let mut turn = Some(self.turn.lock().await).filter(|_| !self.state().is_accepted);
+        let guard = self.turn.lock().await;
+        // The request before may have had its password accepted during that wait.
+        let mut turn = (!self.state().is_accepted).then_some(guard);
         let mut is_paused = false;
         let mut is_private = false;
         if turn.is_some()

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_document::usage::Purpose;
 use dolomedes_netproto::fetch::{
     Cut, Deadlines, FetchFailure, Fetched, FetcherConfig, HttpVersions, Limits, MinRate, Request,
@@ -86,7 +87,7 @@ impl Requester {
         let mut credentials = Credentials::new(config);
         for (name, value) in &config.headers {
             let (name, value) =
-                (HeaderName::try_from(name.as_str())?, HeaderValue::try_from(value.as_str())?);
+                (HeaderName::try_from(name.as_str())?, HeaderValue::from_bytes(value.as_bytes())?);
             if is_credential(name.as_str()) {
                 credentials.add_header(name, value);
             } else {
@@ -179,7 +180,7 @@ impl Requester {
 
     /// Sends credentials to the origins of `seeds`. The `earlier` seeds of a resumed crawl keep only their own logins.
     pub fn with_seeds(mut self, seeds: &[String], earlier: &[String]) -> Self {
-        let parse = |seed: &String| Url::parse(seed).ok();
+        let parse = |seed: &String| Url::parse_as_written(seed).ok();
         earlier.iter().filter_map(parse).for_each(|seed| self.credentials.add_login(&seed));
         seeds.iter().filter_map(parse).for_each(|seed| self.credentials.add_seed(&seed));
         self
@@ -383,7 +384,7 @@ impl Requester {
         {
             let answer = RobotsAnswer::Response { status, body: &file.body, truncated: false };
             return RobotsFetched {
-                verdict: verdict(answer, Url::parse(&file.url).ok().as_ref()),
+                verdict: verdict(answer, Url::parse_as_written(&file.url).ok().as_ref()),
                 ..fetched
             };
         }

@@ -24,7 +24,7 @@ impl Requester {
         headers: &HeaderMap,
         body: &[u8],
     ) -> Usage {
-        let mut usage = robots.map(|robots| robots.usage().of(url)).unwrap_or_default();
+        let mut usage = robots.map_or_default(|robots| robots.usage().of(url));
         usage.add_response(headers, body, &self.robots.token);
         usage
     }

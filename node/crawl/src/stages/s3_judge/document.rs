@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_document::{
     outline,
     scan::{self, CharsetHints, ContentType, DocumentKind, ScanOptions},
@@ -92,7 +93,7 @@ pub fn judge(document: Document<'_>, may_repeat: bool) -> Verdict {
 pub(crate) fn refresh_header(url: &Url, headers: &HeaderMap) -> Option<(u32, Url)> {
     let text = str::from_utf8(headers.get(header::REFRESH)?.as_bytes()).ok()?;
     let (delay, href) = scan::refresh::parse(text)?;
-    Some((delay, url.join(href.unwrap_or_default()).ok()?))
+    Some((delay, url.join_as_written(href.unwrap_or_default()).ok()?))
 }
 
 /// Spares most pages a second pass of the tokenizer.

@@ -197,7 +197,7 @@ impl Renderer {
             return Ok(None);
         }
         let page = Page { url, content_type: content_type.as_ref(), body: &response.body };
-        let mut wanted = target.rules.map(|it| it.rules.rendering(&page, target.request)).unwrap_or_default();
+        let mut wanted = target.rules.map_or_default(|it| it.rules.rendering(&page, target.request));
         wanted.steps.splice(..0, self.config.steps.iter().cloned());
         let mode = wanted.mode.or(target.mode).unwrap_or_else(|| self.config.mode(url));
         if mode == RenderMode::Never {

@@ -214,7 +214,7 @@ impl Extractor {
     /// Installs new versions until dropped.
     pub(crate) async fn reload(&self) -> Infallible {
         if matches!(self.origin, Origin::None) {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
         let (mut previous, mut handled) = (Ok(None), Ok(None));
         loop {
@@ -248,7 +248,7 @@ impl Extractor {
             Origin::None => Ok(None),
             Origin::File(path) => {
                 let path = path.clone();
-                let args = self.current().map(|it| items::args_of(&it.text)).unwrap_or_default();
+                let args = self.current().map_or_default(|it| items::args_of(&it.text));
                 tokio::task::spawn_blocking(move || {
                     items::with_args(&items::read_rules(&path)?, &args).map(Some)
                 })

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_document::{
     scan::{self, CharsetHints, ContentType, Decoded, DocumentKind, PageScan, ScanOptions, Syntax},
     url::route,
@@ -38,7 +39,7 @@ impl Outline {
 
         let base = scan::resolve::base_of(&page, &input.url);
         if let Some(refresh) = &page.refresh
-            && let Ok(target) = base.join(&refresh.href)
+            && let Ok(target) = base.join_as_written(&refresh.href)
             && target != input.url
         {
             diagnostics.note(format!("the page refreshes to {target}, which was not fetched"));

@@ -13,7 +13,7 @@ use dolomedes_document::{
     scan::{self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax},
     sitemap::{after_notices, is_sitemap},
     trap,
-    url::{action, canonical::doubtful_session_id, host_key, route},
+    url::{AsWritten as _, action, canonical::doubtful_session_id, host_key, route},
 };
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
@@ -360,7 +360,7 @@ impl LinkCollector<'_> {
     fn routes(&mut self, page: &scan::PageScan<'_>, base: &Url, html: &str, withheld: Option<SkipReason>) {
         let mut taken = HashSet::new();
         for link in page.links.iter().filter(|link| !link.kind.is_asset() && link.href.contains('#')) {
-            let Ok(url) = base.join(&link.href) else { continue };
+            let Ok(url) = base.join_as_written(&link.href) else { continue };
             if route::of(&url).is_some()
                 && taken.insert(&link.href)
                 && !route::is_anchor(&url, self.source.url, html)
@@ -453,7 +453,8 @@ impl LinkCollector<'_> {
         };
         let stale = traps.observe(&page);
         self.evidence.wants_second_fetch = page.leads_on && traps.wants_second_fetch(page.url);
-        let target = |message: &NewMessage| Url::parse(&Task::decode(&message.payload).ok()?.url).ok();
+        let target =
+            |message: &NewMessage| Url::parse_as_written(&Task::decode(&message.payload).ok()?.url).ok();
         if self.task.kind == TaskKind::Page && traps.has_spent_patterns() {
             for message in &mut self.outlinks {
                 if message.priority > 0 && target(message).is_some_and(|link| traps.is_spent(&link)) {
@@ -507,12 +508,12 @@ impl LinkCollector<'_> {
         // Such a target leads nowhere, so neither the depth nor the link's `nofollow` applies.
         if self.rules.reach.preset.as_ref().is_some_and(|preset| preset.wants_link(link))
             && !self.nofollow_page
-            && Url::parse(link).is_ok_and(|url| !self.source.scope(&url).is_in())
+            && Url::parse_as_written(link).is_ok_and(|url| !self.source.scope(&url).is_in())
         {
             return self.take(link, self.unless_marked(link, self.source.asset(link)));
         }
         // For `check`, the mark is advice to search engines. But sites also put it on links that change something.
-        let looks_harmless = || Url::parse(link).is_ok_and(|url| action::sign(&url).is_none());
+        let looks_harmless = || Url::parse_as_written(link).is_ok_and(|url| action::sign(&url).is_none());
         let is_marked = nofollow || self.record.robots.nofollow && !self.rules.ignore_robots;
         if is_marked && !(self.rules.checks() && looks_harmless()) {
             return self.nofollow(link);
@@ -578,13 +579,13 @@ impl LinkCollector<'_> {
             SkipReason::TooLong => {
                 const CAUSE: &str =
                     "link skipped: it is over the limit of 4096 bytes, or its request is too large";
-                if Url::parse(link).is_ok_and(|url| self.source.scope(&url).is_in()) {
+                if Url::parse_as_written(link).is_ok_and(|url| self.source.scope(&url).is_in()) {
                     return self.diagnostics.lose(Kind::Links, CAUSE);
                 }
                 return self.diagnostics.note(CAUSE);
             }
             SkipReason::AssetsHost => {
-                let url = Url::parse(link).ok();
+                let url = Url::parse_as_written(link).ok();
                 let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
                 self.diagnostics.warn(
                     "assets",

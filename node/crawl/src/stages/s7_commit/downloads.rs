@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_items::Held;
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::redact;
@@ -86,7 +87,7 @@ impl Downloads {
         let mut is_too_large = false;
         loop {
             let (link, id) = item.next_file()?;
-            let Ok(url) = Url::parse(link) else {
+            let Ok(url) = Url::parse_as_written(link) else {
                 draft.diagnostics.lose(Kind::Download, "the link to the file is not a URL");
                 self.fail_file(item, "it is not a URL".into());
                 continue;
@@ -152,7 +153,7 @@ impl Downloads {
             draft.diagnostics.lose(Kind::Download, CAUSE);
             return None;
         };
-        let link = item.next_file().and_then(|(link, _)| Url::parse(link).ok());
+        let link = item.next_file().and_then(|(link, _)| Url::parse_as_written(link).ok());
         let file = recent.map_or_else(|| file_of(plan, link.as_ref(), response, draft), Ok);
         match &file {
             Ok(file) => {

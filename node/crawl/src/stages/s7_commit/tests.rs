@@ -145,7 +145,7 @@ fn a_record_waits_until_a_full_frontier_has_all_its_links() {
     reply_to_put(pipeline, &statuses, 10);
     assert_eq!(effects(pipeline, 259), "");
     assert_eq!(pipeline.next_timeout(), Some(260));
-    assert!(matches!(pipeline.poll(260, 0), Some(Effect::Put(retried)) if retried == links([7, 8, 4_096])));
+    std::assert_matches!(pipeline.poll(260, 0), Some(Effect::Put(retried)) if retried == links([7, 8, 4_096]));
     reply_to_put(pipeline, &[PutStatus::Duplicate; 3], 260);
     assert_eq!(effects(pipeline, 260), "spool 1");
 }
@@ -161,10 +161,10 @@ fn a_release_adds_no_result_and_keeps_earlier_host_state() {
     let [completion] = completions(command).try_into().unwrap();
     assert_eq!((completion.pace, completion.release), (Some(with_state(2)), true));
     let [result] = completion.results.try_into().unwrap();
-    assert!(matches!(
+    std::assert_matches!(
         (result.attempt, result.sequence, result.outcome),
         (3, 0, Outcome::Retry { free: true, .. })
-    ));
+    );
 }
 
 #[test]

@@ -124,7 +124,7 @@ fn valid_utf8_is_borrowed_and_the_rest_is_flagged() {
     let decoded = decode("\u{feff}grün".as_bytes(), hints(Some("utf-8")));
     assert!(matches!(decoded.text, Cow::Borrowed("grün")) && !decoded.replaced);
     let decoded = decode(b"plain", hints(Some("gbk")));
-    assert!(matches!(decoded.text, Cow::Borrowed("plain")));
+    std::assert_matches!(decoded.text, Cow::Borrowed("plain"));
     let decoded = decode(b"a\xffb", hints(Some("utf-8")));
     assert!(decoded.replaced);
     assert_eq!(decoded.text, "a\u{fffd}b");

@@ -212,7 +212,7 @@ fn input_over_a_limit_is_dropped_and_flagged() {
 #[test]
 fn plain_values_are_borrowed() {
     let page = page("<a href=' /plain '>");
-    assert!(matches!(page.links.as_slice(), [Link { href: std::borrow::Cow::Borrowed("/plain"), .. }]));
+    std::assert_matches!(page.links.as_slice(), [Link { href: std::borrow::Cow::Borrowed("/plain"), .. }]);
 }
 
 #[test]

@@ -94,7 +94,7 @@ fn queries_are_written_in_the_documents_encoding() {
 fn slowly(hrefs: &[String], base: &Url) -> Vec<String> {
     let mut found = Vec::new();
     for href in hrefs {
-        if let Ok(mut joined) = base.join(href) {
+        if let Ok(mut joined) = crate::url::AsWritten::join_as_written(base, href) {
             joined.set_fragment(None);
             if matches!(joined.scheme(), "http" | "https") {
                 found.push(joined.to_string());

@@ -64,10 +64,9 @@ pub(super) fn hint(element: Ref<'_>) -> Hint {
         return Hint::None;
     }
     // A section's id repeats its heading, and the classes of a post list its categories and tags.
-    let id = Some(value("id")).filter(|_| {
-        matches!(tag(node), "div" | "ul" | "ol" | "p" | "span" | "table")
-            && !value("class").starts_with("sect")
-    });
+    let id_counts = matches!(tag(node), "div" | "ul" | "ol" | "p" | "span" | "table")
+        && !value("class").starts_with("sect");
+    let id = id_counts.then(|| value("id"));
     let names = value("class").split_ascii_whitespace().chain(id).chain([value("itemprop")]);
     let names = names.filter(|name| {
         !["tag-", "category-", "has-", "with-", "no-"].iter().any(|prefix| name.starts_with(prefix))

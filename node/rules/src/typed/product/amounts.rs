@@ -152,7 +152,7 @@ fn symbol_after(text: &str, number: usize) -> Option<(usize, Currency)> {
         .find_map(|dash| text[number..].strip_prefix(dash))
         .unwrap_or(&text[number..]);
     let is_on_other_line = after.starts_with('\n');
-    let after = after.strip_prefix([' ', '\n', '\t']).unwrap_or(after);
+    let after = after.trim_prefix([' ', '\n', '\t']);
     let ends =
         after.char_indices().take(MAX_SYMBOL).take_while(|(_, c)| !c.is_whitespace() && !c.is_ascii_digit());
     let mut longest = None;

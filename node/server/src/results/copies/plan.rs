@@ -100,7 +100,7 @@ impl View {
 
     /// The head of the most complete copy.
     pub fn best(&self) -> PartHead {
-        self.ranked().first().map(|copy| head(copy)).unwrap_or_default()
+        self.ranked().first().map_or_default(|copy| head(copy))
     }
 
     /// Where every copy should be.

@@ -70,8 +70,7 @@ impl Copies {
                     Check { is_running: true, damage: local.check.damage.clone(), ..Check::default() };
             });
             let began = Instant::now();
-            let damage =
-                self.verify(&id, false).await.err().map(|error| format!("{error:#}")).unwrap_or_default();
+            let damage = self.verify(&id, false).await.err().map_or_default(|error| format!("{error:#}"));
             self.store.with_local(&id, |local| {
                 let check = &mut local.check;
                 if check.damage.is_empty() && !damage.is_empty() {

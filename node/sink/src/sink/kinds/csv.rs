@@ -82,7 +82,7 @@ impl Csv {
         for file in &offset.state.files {
             file.resume(&stream.out, offset.state.committed)?;
         }
-        let suffix = stream.node.as_ref().map(|node| format!(".{node}")).unwrap_or_default();
+        let suffix = stream.node.as_ref().map_or_default(|node| format!(".{node}"));
         Ok(Self { out: stream.out.clone(), suffix, encoder: CsvEncoder { is_exact, altered: 0 } })
     }
 

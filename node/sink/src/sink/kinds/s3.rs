@@ -60,7 +60,7 @@ struct Bucket {
 impl Bucket {
     fn parse(text: &str, parameters: &mut Parameters, options: &JobOptions) -> anyhow::Result<Self> {
         let url = text.trim_end_matches('/').to_owned();
-        let path = text.strip_prefix("s3://").unwrap_or(text);
+        let path = text.trim_prefix("s3://");
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
         ensure!(
             !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)),
@@ -225,7 +225,7 @@ impl Answer {
     fn of(error: &str) -> Option<Self> {
         let element = |name: &str| error.split_once(&format!("<{name}>"))?.1.split('<').next();
         let code = element("Code")?.to_owned();
-        let message = element("Message").map(|text| format!(" ({text})")).unwrap_or_default();
+        let message = element("Message").map_or_default(|text| format!(" ({text})"));
         let may_pass =
             ["status code: 5", "status code: 429", "RequestTimeout"].iter().any(|text| error.contains(text));
         Some(Self { code, message, is_refusal: !may_pass })

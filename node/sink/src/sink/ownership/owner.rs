@@ -234,7 +234,7 @@ pub(crate) fn stream_id(offsets: &CommittedOffsets) -> Result<i64> {
 
 pub(crate) fn read(path: &Path) -> Result<Option<String>> {
     match fs::read(path) {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy_owned(bytes))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(SinkError::io("read", path, source)),
     }

@@ -99,5 +99,5 @@ impl Catalog {
 }
 
 fn version_of(path: &Path) -> Option<&str> {
-    path.file_name()?.to_str()?.strip_prefix("rules-")?.strip_suffix(".json")
+    path.file_name()?.to_str()?.strip_circumfix("rules-", ".json")
 }

@@ -92,7 +92,7 @@ fn is_below(column: &Column, parent: &str) -> bool {
 
 /// The content of a JSON string, or the JSON text of any other value.
 pub(super) fn text(value: &str) -> Cow<'_, str> {
-    match value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+    match value.strip_circumfix('"', '"') {
         Some(inner) if memchr::memchr(b'\\', inner.as_bytes()).is_none() => inner.into(),
         Some(inner) => serde_json::from_str(value).map_or(inner.into(), Cow::Owned),
         None => value.into(),

@@ -156,7 +156,7 @@ fn check_warcs(dirs: &TestDirs, wanted: &[u64]) {
         assert!(records.len() % 3 == records.len().min(1), "the records of a fetch stay together");
         for fetch in records.get(1..).unwrap_or_default().chunks(3) {
             let [response, request, metadata] = fetch else { panic!("a fetch has three records") };
-            assert!(matches!(response.kind(), "response" | "revisit"));
+            std::assert_matches!(response.kind(), "response" | "revisit");
             assert_eq!((request.kind(), metadata.kind()), ("request", "metadata"));
             assert_eq!(request.get("warc-concurrent-to"), response.get("warc-record-id"));
             let url = response.get("warc-target-uri").to_owned();

@@ -33,7 +33,7 @@ fn foreign_files_are_never_overwritten() {
     let file = dirs.out().join("warc/dolomedes-00001.warc.gz");
     fs::write(&file, "precious").unwrap();
     let error = dirs.delivery(&dirs.spool(), true).unwrap_err();
-    assert!(matches!(error, SinkError::Foreign { .. }), "{error}");
+    std::assert_matches!(error, SinkError::Foreign { .. }, "{error}");
     assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
 }
 
@@ -44,7 +44,7 @@ fn another_out_with_a_file_of_the_same_name_is_foreign_even_before_the_first_rec
     let other = dirs.dir.path().join("other");
     fs::create_dir_all(&other).unwrap();
     fs::write(other.join("pages.jsonl"), "precious\n").unwrap();
-    assert!(matches!(JsonLines::open(&other, &dirs.offsets()), Err(SinkError::Foreign { .. })));
+    std::assert_matches!(JsonLines::open(&other, &dirs.offsets()), Err(SinkError::Foreign { .. }));
     assert_eq!(fs::read_to_string(other.join("pages.jsonl")).unwrap(), "precious\n");
 }
 
@@ -55,16 +55,16 @@ fn a_missing_shortened_or_changed_file_is_named_and_nothing_is_lost() {
 
     fs::remove_file(dirs.pages()).unwrap();
     let error = reopen(&dirs).unwrap_err();
-    assert!(matches!(error, SinkError::Missing { delivered: 3, .. }), "{error}");
+    std::assert_matches!(error, SinkError::Missing { delivered: 3, .. }, "{error}");
     assert!(!dirs.pages().exists());
 
     fs::write(dirs.pages(), &whole[..5]).unwrap();
     let error = reopen(&dirs).unwrap_err();
-    assert!(matches!(error, SinkError::Shortened { found: 5, .. }), "{error}");
+    std::assert_matches!(error, SinkError::Shortened { found: 5, .. }, "{error}");
 
     fs::write(dirs.pages(), vec![b'x'; whole.len() + 9]).unwrap();
     let error = reopen(&dirs).unwrap_err();
-    assert!(matches!(error, SinkError::Changed { .. }), "{error}");
+    std::assert_matches!(error, SinkError::Changed { .. }, "{error}");
     assert_eq!(size(&dirs.pages()), whole.len() as u64 + 9, "not cut");
 
     fs::write(dirs.pages(), &whole).unwrap();
@@ -185,7 +185,7 @@ fn verdicts_may_be_reordered_but_need_a_record() {
     delivery.decide(1, false).unwrap();
     assert_eq!((delivery.next_seq(), delivery.released()), (4, 3));
     assert_eq!(dirs.lines(), [line(1), line(3)]);
-    assert!(matches!(delivery.decide(u64::MAX, true), Err(SinkError::Gap { waiting: 4, .. })));
+    std::assert_matches!(delivery.decide(u64::MAX, true), Err(SinkError::Gap { waiting: 4, .. }));
     delivery.decide(5, true).unwrap();
     delivery.decide(4, true).unwrap();
     assert!(delivery.flush(Duration::ZERO).unwrap_err().to_string().contains("does not have it"));

@@ -69,7 +69,7 @@ struct Flat<'a> {
 
 impl Flat<'_> {
     fn add(&mut self, name: &str, value: &RawValue, depth: usize) -> Option<()> {
-        let json = Some(value.get()).filter(|_| depth < MAX_DEPTH)?;
+        let json = (depth < MAX_DEPTH).then(|| value.get())?;
         if json.starts_with('{') {
             for (name, member) in serde_json::from_str::<Members<'_>>(json).ok()?.0 {
                 self.add(&name, member, depth + 1)?;

@@ -11,6 +11,7 @@ use dolomedes_crawl::{
     seeds::{SeedLine, SeedReader},
 };
 use dolomedes_document::outline;
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_items::RuleVersion;
 use dolomedes_netproto::fetch::FailureKind;
 use dolomedes_options::{CrawlOptions, redact};
@@ -112,10 +113,11 @@ async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output)
         if total > 1 && !config.output.quiet {
             eprintln!("{} of {total}: {shown}", done + 1);
         }
-        let page = match fetch(&scraper, config, &Url::parse(seed)?, &request, output.rules()).await {
-            Ok(page) => output.add(page).await?.with_context(|| shown.clone()),
-            Err(error) => Err(error),
-        };
+        let page =
+            match fetch(&scraper, config, &Url::parse_as_written(seed)?, &request, output.rules()).await {
+                Ok(page) => output.add(page).await?.with_context(|| shown.clone()),
+                Err(error) => Err(error),
+            };
         let page = match page {
             Ok(page) => page,
             Err(error) => {

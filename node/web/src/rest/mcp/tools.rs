@@ -279,7 +279,7 @@ async fn read_page(
 
 async fn read_item(call: Call, url: String, kind: String) -> Result<Value, Error> {
     let mut page = fetch(call, json!({"url": url, "formats": ["links"], "extract": kind})).await?;
-    let mut item = page.pointer_mut("/metadata/items/0/data").map(Value::take).unwrap_or_default();
+    let mut item = page.pointer_mut("/metadata/items/0/data").map_or_default(Value::take);
     let lacks_item = item.is_null();
     fit(&mut item);
     let mut result = with_status(json!({"item": item}), &mut page);

@@ -104,7 +104,7 @@ impl State<'_> {
                 found,
                 account,
                 surveyed: None,
-                groups: queue.shard.map(|it| it.groups).unwrap_or_default(),
+                groups: queue.shard.map_or_default(|it| it.groups),
             });
         };
         let spec = if query.with_spec { self.spec(id)? } else { None };

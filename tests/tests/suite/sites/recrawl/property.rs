@@ -155,7 +155,7 @@ impl World {
         let Some(page) = number.map(|number| &self.pages[number]) else {
             return match (request.path.as_str(), &self.sitemap) {
                 ("/robots.txt", sitemap) => {
-                    let disallowed = self.disallowed.map(path).unwrap_or_default();
+                    let disallowed = self.disallowed.map_or_default(path);
                     let sitemap =
                         sitemap.as_ref().map_or(String::new(), |_| format!("Sitemap: {origin}/map.xml"));
                     Reply::text(format!("User-agent: *\nDisallow: {disallowed}\n{sitemap}\n"))

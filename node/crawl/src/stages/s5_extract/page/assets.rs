@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use dolomedes_document::scan::{self, Syntax, links::MAX_LINKS};
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_sink::record::SkipReason;
 use url::Url;
 
@@ -30,7 +31,7 @@ impl LinkCollector<'_> {
             }
             _ => return,
         };
-        self.assets(named.len(), named.iter().filter_map(|it| url.join(it).ok()));
+        self.assets(named.len(), named.iter().filter_map(|it| url.join_as_written(it).ok()));
     }
 
     /// Takes the resources of a page or file, whatever its depth. `uncounted` of them are not yet in `links.found`.

@@ -1,5 +1,6 @@
 //! Takes the links in a response's headers.
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_netproto::fetch::link_header;
 use http::{HeaderMap, header};
 use url::Url;
@@ -17,7 +18,7 @@ impl LinkCollector<'_> {
             if link.anchor.is_some() {
                 continue;
             }
-            let Ok(mut target) = url.join(&link.target) else { continue };
+            let Ok(mut target) = url.join_as_written(&link.target) else { continue };
             target.set_fragment(None);
             if link.has_rel("canonical") && self.record.canonical.is_none() {
                 self.record.canonical = Some(target.as_str().to_owned());
@@ -56,7 +57,7 @@ impl LinkCollector<'_> {
         // Sites respell the other parameters, so the way here counts too.
         let is_unnumbered =
             |url: &Url| url.path() == target.path() && url.query_pairs().all(|(own, _)| own != name);
-        let referrer = self.task.referrer_url().and_then(|referrer| Url::parse(referrer).ok());
+        let referrer = self.task.referrer_url().and_then(|referrer| Url::parse_as_written(referrer).ok());
         let mut bare = target.clone();
         bare.set_query((!others.is_empty()).then(|| others.join("&")).as_deref());
         let is_known = is_unnumbered(self.source.url)

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_document::{
     scan::{self, CharsetHints, links::MAX_LINKS},
     sitemap::{self, Found, SitemapFormat, SitemapLimits},
@@ -92,13 +93,16 @@ impl LinkCollector<'_> {
             );
         }
         if self.rules.assets && !enclosures.is_empty() {
-            self.assets(enclosures.len(), enclosures.iter().filter_map(|address| url.join(address).ok()));
+            self.assets(
+                enclosures.len(),
+                enclosures.iter().filter_map(|address| url.join_as_written(address).ok()),
+            );
         } else if !enclosures.is_empty() {
             let text = format!("the feed {url} has {} enclosures; --assets fetches them", enclosures.len());
             self.tell(listed.len() < enclosures.len().min(2), text);
         }
         for (loc, lastmod) in entries {
-            let Ok(target) = url.join(&loc) else { continue };
+            let Ok(target) = url.join_as_written(&loc) else { continue };
             let link = target.as_str();
             let is_unwanted = |rules: &RuleSet| !nested && !rules.wants(&target);
             let withheld = withheld.or_else(|| self.excluded(link));
@@ -121,7 +125,7 @@ impl LinkCollector<'_> {
             if count == MAX_LINKS {
                 return self.lose_links("the page has too many links; the rest were ignored");
             }
-            let Ok(mut target) = url.join(&link) else { continue };
+            let Ok(mut target) = url.join_as_written(&link) else { continue };
             target.set_fragment(None);
             self.record.links.found = self.record.links.found.saturating_add(1);
             self.link(target.as_str(), false, withheld);

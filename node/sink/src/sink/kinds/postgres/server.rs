@@ -230,7 +230,7 @@ impl Server {
             .options
             .as_deref()
             .and_then(|options| options.split_once("search_path=")?.1.split(' ').next());
-        path.map(|path| format!(" (schema {})", path.escape_debug())).unwrap_or_default()
+        path.map_or_default(|path| format!(" (schema {})", path.escape_debug()))
     }
 
     pub(super) fn tables(&self) -> String {

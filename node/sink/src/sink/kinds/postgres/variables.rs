@@ -119,7 +119,7 @@ pub fn apply_variables(sinks: &mut [String], offsets: Option<&Path>) -> anyhow::
 
         let placed = complete(sink, &PLACE);
         let [written, named] = [&*sink, &placed]
-            .map(|text| Spec::parse(text, &Default::default()).map(|spec| spec.name).unwrap_or_default());
+            .map(|text| Spec::parse(text, &Default::default()).map_or_default(|spec| spec.name));
         if written != named
             && let Some(offsets) = offsets
             && Offset::load_all(offsets)?.iter().any(|offset| offset.state.name == written)
