@@ -13,6 +13,7 @@ mod jobs;
 mod load;
 mod placement;
 mod shards;
+mod votes;
 mod wide_area;
 mod world;
 

@@ -28,6 +28,7 @@ use super::{
     CRAWL_GROUP, Coverage, Layout, Sabotage, ShardBug, SimResult, checks,
     crash_points::CrashPoints,
     placement::{self, Controller},
+    votes::CheckedVotes,
 };
 use crate::{
     crawler::Files,
@@ -353,7 +354,15 @@ impl World {
             handler.add(&opened);
             groups.insert(group, opened);
         }
-        self.net.join(number, handler);
+        if self.sabotage == Sabotage::LyingDisks {
+            self.net.join(number, handler);
+        } else {
+            let (engine, world) = (engine.clone(), Arc::downgrade(self));
+            self.net.join(
+                number,
+                Arc::new(CheckedVotes { inner: handler, engine, world, node: number, incarnation }),
+            );
+        }
         let mut tasks = vec![turning];
         for group in groups.values() {
             let (world, failed) = (self.clone(), group.failed());
