@@ -5,7 +5,6 @@
 //! observed.
 
 pub mod cluster;
-mod compat;
 mod crawler;
 pub mod drill;
 pub mod history;

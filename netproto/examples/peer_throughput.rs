@@ -55,7 +55,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let everybody = |_: NodeNumber| Ok(());
         let peers = service(Member { cluster, node: 2 }, &security(2)?, Arc::new(everybody), Arc::new(Sink));
         let routes = tonic::service::Routes::new(peers);
-        let server = tokio::spawn(serve(listener, routes, security(2)?, std::future::pending()));
+        let server =
+            tokio::spawn(serve(listener, routes, security(2)?, Handle::current(), Default::default()));
 
         let client = PeerClient::new(Member { cluster, node: 1 }, security(1)?, Handle::current(), 1 << 40);
         client.set_address(2, address.to_string());

@@ -3,8 +3,6 @@
 //! it is allowed) belong to other crates.
 
 pub mod backoff;
-mod compat;
-#[doc(hidden)]
 pub mod deadline;
 pub mod fetch;
 pub mod peer;

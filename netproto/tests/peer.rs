@@ -259,7 +259,7 @@ async fn a_foreign_server_is_distinguished_from_a_node_that_is_down() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let routes = tonic::service::Routes::default();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(listener, routes, Security::Insecure, std::future::pending()));
+        tokio::spawn(serve(listener, routes, Security::Insecure, Handle::current(), Default::default()));
         address
     };
     let told = refusal(ask(&client_to(address), 2, "x").await);
@@ -534,7 +534,8 @@ async fn peers_are_served_while_the_runtime_of_clients_stands_still() {
 async fn without_tls_only_the_loopback_is_listened_on() {
     let listener = TcpListener::bind("0.0.0.0:0").await.unwrap();
     let routes = tonic::service::Routes::default();
-    let error = serve(listener, routes, Security::Insecure, std::future::pending()).await.unwrap_err();
+    let error =
+        serve(listener, routes, Security::Insecure, Handle::current(), Default::default()).await.unwrap_err();
     assert!(error.to_string().contains("loopback only"), "{error}");
 }
 
@@ -573,7 +574,7 @@ async fn a_call_to_an_address_names_the_node_that_its_certificate_confirms() {
     ] {
         let node = Node::start(member(2), callee).await;
         let (client, address) = (client(member(1), caller), node.address.to_string());
-        let result = client.call_address(3, &address, Bytes::from("who"), LONG_DEADLINE).await;
+        let result = client.call_address(&address, Bytes::from("who"), LONG_DEADLINE).await;
         match expected {
             Ok(number) => assert_eq!(result, Ok((number, Bytes::from("1 Control")))),
             Err(reason) => assert!(refusal(result.clone()).contains(reason), "{result:?}"),

@@ -9,14 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use dolomedes_netproto::peer::{
     Handler, Lane, Member, NodeNumber, PeerClient, PeerError, PeerStream, Pending, Security, Transport,
-    serve, serve_apart, service,
+    serve, service,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub(crate) const CLUSTER: u128 = 0xC1;
 
@@ -92,7 +93,7 @@ pub(crate) struct Node {
     pub(crate) address: SocketAddr,
     pub(crate) handler: Arc<ScriptedHandler>,
     streams: mpsc::Receiver<(NodeNumber, Bytes, PeerStream)>,
-    shutdown: Option<oneshot::Sender<()>>,
+    shutdown: Option<DropGuard>,
     serving: JoinHandle<()>,
 }
 
@@ -128,15 +129,12 @@ impl Node {
             release: Arc::default(),
         });
         let peers = service(local, &security, Arc::new(membership), Arc::clone(&handler) as Arc<dyn Handler>);
-        let (shutdown, stopped) = oneshot::channel();
+        let stopped = CancellationToken::new();
+        let shutdown = stopped.clone().drop_guard();
         let serving = tokio::spawn(async move {
             let routes = tonic::service::Routes::new(peers);
-            let stopped = async { stopped.await.unwrap_or(()) };
-            let served = match clients {
-                Some(clients) => serve_apart(listener, routes, security, clients, Default::default()).await,
-                None => serve(listener, routes, security, stopped).await,
-            };
-            served.unwrap();
+            let clients = clients.unwrap_or_else(Handle::current);
+            serve(listener, routes, security, clients, stopped).await.unwrap();
         });
         Self { address, handler, streams, shutdown: Some(shutdown), serving }
     }
@@ -153,7 +151,7 @@ impl Node {
     }
 
     pub(crate) fn shut_down(&mut self) {
-        let _ = self.shutdown.take().unwrap().send(());
+        drop(self.shutdown.take());
     }
 
     pub(crate) async fn ended(self) {

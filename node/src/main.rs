@@ -12,7 +12,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
         // Extraction shares no state, and its pool reports the failure on the page.
-        if std::thread::current().name() == Some(dolomedes::EXTRACTION_THREAD) {
+        if std::thread::current().name() == Some(dolomedes_rules::EXTRACTION_THREAD) {
             return;
         }
         eprintln!(

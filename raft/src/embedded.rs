@@ -8,7 +8,7 @@ use std::{
     future::Future,
     io::Read,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,6 +20,7 @@ use dolomedes_storage::{
     rocks::{RocksEngine, RocksOptions},
     watermark::Watermark,
 };
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{
@@ -103,7 +104,6 @@ impl Embedded {
     }
 
     /// Reads the state in a data directory, which another process may be using. See [`RocksEngine::inspect`].
-    #[doc(hidden)]
     pub fn inspect<T>(dir: &Path, read: impl FnOnce(&State<'_>) -> T) -> Result<T> {
         let reader = RocksEngine::inspect(&dir.join("db"))?;
         Ok(read(&State::new(&*reader, GROUP, read_position(&*reader, GROUP)?.generation)))

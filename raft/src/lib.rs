@@ -2,10 +2,8 @@
 //! sinks and the command line belong to other crates.
 
 pub mod cluster;
-mod compat;
 pub mod embedded;
 pub mod group;
-#[doc(hidden)]
 pub mod shards;
 pub mod stamp;
 mod thread_safe;

@@ -4,7 +4,6 @@
 ///
 /// The compiler otherwise walks through all types inside the struct for each async function that holds it. For the gRPC
 /// services, that is more than half of the time to check them.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! thread_safe {
     ($name:ident { $($field:ident),+ $(,)? }) => {

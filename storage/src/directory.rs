@@ -17,7 +17,6 @@ use crate::{
 
 pub(crate) const MAGIC: &[u8; 8] = b"DOLOMEID";
 /// The file with the number of the last group, if the cluster has added any.
-#[doc(hidden)]
 pub const GROUPS_FILE: &str = "GROUPS";
 
 /// The format version of the directory, its rows and the identity file. Format 1 predates the first release and is not

@@ -10,12 +10,12 @@ use std::{
 use crate::error::{Error, Result};
 
 /// Makes the names in `dir` durable.
-pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
+pub fn sync_dir(dir: &Path) -> Result<()> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| Error::io("sync directory", dir, error))
 }
 
 /// Makes the name of `path` in its directory durable.
-pub(crate) fn sync_parent(path: &Path) -> Result<()> {
+pub fn sync_parent(path: &Path) -> Result<()> {
     sync_dir(parent(path))
 }
 
@@ -64,12 +64,26 @@ pub fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Atomically replaces `path` with `bytes`. After a crash it has either the old or the new content.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
-    write(path, bytes, None)
+    replace_via(path, &path.with_extension("tmp"), |file| file.write_all(bytes)).map(drop)
 }
 
 /// As [`replace`], for a file that only its owner can ever read and write.
 pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<()> {
-    write(path, bytes, Some(0o600))
+    let write = |file: &mut File| {
+        // A file left by a crash may have another mode.
+        file.set_permissions(Permissions::from_mode(0o600))?;
+        file.write_all(bytes)
+    };
+    stage_and_rename(path, &path.with_extension("tmp"), 0o600, write).map(drop)
+}
+
+/// As [`replace`], with what `write` writes to the file `staged`, which a crash may leave behind. Returns the open file.
+pub fn replace_via(
+    path: &Path,
+    staged: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> Result<File> {
+    stage_and_rename(path, staged, 0o666, write)
 }
 
 /// Creates a private directory unless it exists. Durable on return.
@@ -82,25 +96,22 @@ pub fn create_private_dir(path: &Path) -> Result<()> {
     sync_parent(path)
 }
 
-fn write(path: &Path, bytes: &[u8], mode: Option<u32>) -> Result<()> {
-    let temporary = path.with_extension("tmp");
-    let write = || {
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(true);
-        if let Some(mode) = mode {
-            options.mode(mode);
-        }
-        let mut file = options.open(&temporary)?;
-        if let Some(mode) = mode {
-            // A file left by a crash may have another mode.
-            file.set_permissions(Permissions::from_mode(mode))?;
-        }
-        file.write_all(bytes)?;
+fn stage_and_rename(
+    path: &Path,
+    staged: &Path,
+    mode: u32,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> Result<File> {
+    let replace = || {
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(staged)?;
+        write(&mut file)?;
         file.sync_all()?;
-        fs::rename(&temporary, path)
+        fs::rename(staged, path)?;
+        Ok(file)
     };
-    write().map_err(|error| Error::io("write", path, error))?;
-    sync_parent(path)
+    let file = replace().map_err(|error| Error::io("write", path, error))?;
+    sync_parent(path)?;
+    Ok(file)
 }
 
 #[cfg(test)]

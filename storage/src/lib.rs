@@ -2,13 +2,11 @@
 //! not depend on openraft, gRPC, URLs or wall clocks.
 
 pub mod codec;
-mod compat;
 pub mod conformance;
 pub mod directory;
 pub mod engine;
 mod error;
 pub mod file;
-#[doc(hidden)]
 pub mod layout;
 pub mod log;
 pub mod memory;
@@ -17,5 +15,4 @@ pub mod rocks;
 pub mod spool;
 pub mod watermark;
 
-pub use compat::root::*;
 pub use error::{Error, Result};

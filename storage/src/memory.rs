@@ -8,8 +8,10 @@ use std::{
     collections::{BTreeMap, HashMap},
     ops::{Bound, ControlFlow},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     engine::{Batch, Change, Durability, Engine, Family, Reader, Visit},
@@ -144,10 +146,6 @@ struct Store {
 }
 
 impl Store {
-    fn checkpoints(&self) -> MutexGuard<'_, HashMap<PathBuf, Rows>> {
-        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn image(&self, keep: usize) -> Self {
         let mut rows = self.synced.clone();
         for batch in self.unsynced.iter().take(keep) {
@@ -272,7 +270,7 @@ impl MemoryEngine {
     }
 
     fn lock(&self) -> MutexGuard<'_, Store> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        self.store.lock()
     }
 
     /// The store, unless an earlier write or sync failed.
@@ -335,14 +333,14 @@ impl Engine for MemoryEngine {
         store.flush();
         // The directory represents the checkpoint, whose rows are dropped with it.
         std::fs::create_dir(dir).map_err(|error| Error::io("create directory", dir, error))?;
-        let mut checkpoints = store.checkpoints();
+        let mut checkpoints = store.checkpoints.lock();
         checkpoints.retain(|dir, _| dir.is_dir());
         checkpoints.insert(dir.to_owned(), store.written.clone());
         Ok(())
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Box<dyn Reader>> {
-        match self.lock().checkpoints().get(dir).filter(|_| dir.is_dir()) {
+        match self.lock().checkpoints.lock().get(dir).filter(|_| dir.is_dir()) {
             Some(rows) => Ok(Box::new(rows.clone())),
             None => Err(Error::corrupt(format!("`{}`", dir.display()), "there is no checkpoint")),
         }

@@ -17,7 +17,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use crate::compat::watermark::*;
 use crate::{
     codec::{DecodeError, Decoder, Encoder},
     error::{Error, Result},

@@ -59,7 +59,7 @@ def lab():
     # The clients have addresses of their own, such as those of their telemetry.
     assert [name for _, name in socket.if_nameindex() if name.startswith(("e", "w", "v"))] == [], "run it with `unshare --net`"
     site = Site({path: html(f"<h1>Lamps</h1>{links(*PATHS)}") for path in PATHS})
-    server = serve("--dialect", "firecrawl")
+    server = serve()
     environment = {
         "PATH": f"{PROGRAMS}:{os.environ['PATH']}",
         "HOME": str(temporary_directory()),

@@ -8,7 +8,6 @@ use dolomedes_netproto::wire::{Access, Client, ClientOptions};
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub use crate::compat::cluster::*;
 use crate::process::{Finished, Process, binary, run, tail};
 use crate::say;
 use crate::wait::eventually;

@@ -7,7 +7,6 @@
 
 pub mod clickhouse;
 pub mod cluster;
-mod compat;
 pub mod failover;
 pub mod kill_loop;
 pub mod operations;

@@ -1,16 +1,14 @@
 //! Crashes a node at a chosen step of truncating its log, purging it or installing a snapshot. These take no simulated time,
 //! so a crash at a random moment never falls inside one.
 
-use std::{
-    path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::path::Path;
 
 use dolomedes_storage::{
     Error, Result,
     engine::{Batch, Change, Durability, Engine, Family, Reader, Visit},
     memory::MemoryEngine,
 };
+use parking_lot::Mutex;
 
 /// An operation of several durable steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,25 +60,25 @@ impl CrashPoints {
 
     /// Crashes in the first of these operations to begin, after its number of steps.
     pub(super) fn arm(&self, points: Vec<(Operation, u8)>) {
-        *self.state() = State::Armed(points);
+        *self.state.lock() = State::Armed(points);
     }
 
     /// Cancels a crash that has not happened yet.
     pub(super) fn disarm(&self) {
         if self.crashed_in().is_none() {
-            *self.state() = State::Unarmed;
+            *self.state.lock() = State::Unarmed;
         }
     }
 
     pub(super) fn crashed_in(&self) -> Option<Operation> {
-        match *self.state() {
+        match *self.state.lock() {
             State::Crashed(operation) => Some(operation),
             _ => None,
         }
     }
 
     fn step(&self, begins: Option<Operation>) -> Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let State::Armed(points) = &*state
             && let Some(&(operation, steps)) = points.iter().find(|(operation, _)| Some(*operation) == begins)
         {
@@ -95,10 +93,6 @@ impl CrashPoints {
             State::Unarmed | State::Armed(_) => {}
         }
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,6 @@
 //! Injects random, overlapping faults into the simulated cluster, and heals them at the end.
 
-use std::{
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dolomedes_storage::{Error, memory::Fault};
 use fastrand::Rng;
@@ -172,9 +169,7 @@ fn cut_power(world: &World, node: u64, rng: &mut Rng) {
 async fn next_spool_writer(world: &World) -> Option<u64> {
     let is_writing = |node: &u64| {
         let files = world.files(*node, CRAWL_GROUP);
-        files.is_some_and(|(files, _)| {
-            files.lock().unwrap_or_else(PoisonError::into_inner).unsynced_records() > 0
-        })
+        files.is_some_and(|(files, _)| files.lock().unsynced_records() > 0)
     };
     for _ in 0..SPOOL_WAIT_MS {
         if let Some(node) = world.up().into_iter().find(is_writing) {

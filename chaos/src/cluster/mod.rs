@@ -23,7 +23,6 @@ use fastrand::Rng;
 use tokio::time::Instant;
 
 use self::{jobs::Recrawls, load::Load, world::World};
-pub use crate::compat::cluster::*;
 use crate::{invariant::Violation, shrink::Faults};
 
 /// How long faults are injected, in simulated time.

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use dolomedes_raft::{
 };
 use fastrand::Rng;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::world::{DiskContents, World};
@@ -53,10 +54,6 @@ impl Controller {
         Self { rules, state: Mutex::new(State { placement, ..State::default() }) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the nodes or the settings at random.
     pub(super) async fn disturb(&self, world: &Arc<World>, rng: &mut Rng) -> Result<(), Violation> {
         let Some(node) = rng.choice(world.up()) else { return Ok(()) };
@@ -64,31 +61,33 @@ impl Controller {
             0..2 if world.up().len() + world.down().len() < MAX_NODES => return join(world).await,
             0..5 => {
                 world.trace(format!("node {node} is drained, and any other drain ends"));
-                self.state().draining = BTreeSet::from([node]);
+                self.state.lock().draining = BTreeSet::from([node]);
                 world.count("drains", 1);
             }
             5..9 => {
                 let zone = rng.char('a'..='c');
                 world.trace(format!("node {node} is now in zone {zone}"));
-                self.state().placement.zones.insert(node, zone.into());
+                self.state.lock().placement.zones.insert(node, zone.into());
             }
             _ => {
-                let spread = !self.state().placement.spread;
+                let spread = !self.state.lock().placement.spread;
                 world.trace(format!("placement is {}", if spread { "spread" } else { "fixed" }));
-                self.state().placement.spread = spread;
+                self.state.lock().placement.spread = spread;
             }
         }
         Ok(())
     }
 
     pub(super) fn end_drains(&self) {
-        self.state().draining.clear();
+        self.state.lock().draining.clear();
     }
 
     /// Waits until the controller has nothing left to do.
     pub(super) async fn settle(&self, world: &World) -> Result<(), Violation> {
         let since = Some(Instant::now() + INTERVAL);
-        world.wait_for("the placement settles", |_| (self.state().settled_at > since).then_some(())).await
+        world
+            .wait_for("the placement settles", |_| (self.state.lock().settled_at > since).then_some(()))
+            .await
     }
 }
 
@@ -141,7 +140,7 @@ async fn control(world: Arc<World>) {
             *state = GroupState::default();
         }
         let step = {
-            let mut state = controller.state();
+            let mut state = controller.state.lock();
             let node_state = |(node, at): (&u64, &Instant)| {
                 let wish =
                     if state.draining.contains(node) { DesiredState::Drain } else { DesiredState::Any };

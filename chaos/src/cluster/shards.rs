@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -16,6 +16,7 @@ use dolomedes_raft::{
     machine::read::{Outbox, State},
     shards::{Groups, coordinate, forward},
 };
+use parking_lot::Mutex;
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::sleep,
@@ -162,7 +163,7 @@ impl Groups for Access {
             }
             Action::Configure(settings) => {
                 let units = &mut settings.grant.units;
-                let last = self.grants.lock().unwrap_or_else(PoisonError::into_inner).insert(group, *units);
+                let last = self.grants.lock().insert(group, *units);
                 self.world.count("lowered grants", u64::from(last > Some(*units)));
                 if bug == Some(ShardBug::GrantCountedTwice) {
                     *units = units.saturating_add(units.saturating_sub(last.unwrap_or(*units)));

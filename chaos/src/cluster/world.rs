@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use dolomedes_storage::{
     watermark::Watermark,
 };
 use fastrand::Rng;
+use parking_lot::Mutex;
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::{Instant, sleep},
@@ -179,13 +180,9 @@ impl World {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns an independent random stream.
     pub(super) fn fork_rng(&self) -> Rng {
-        self.rng.lock().unwrap_or_else(PoisonError::into_inner).fork()
+        self.rng.lock().fork()
     }
 
     pub(super) fn now(&self) -> Micros {
@@ -199,20 +196,20 @@ impl World {
 
     /// Adds a line to the trace at an earlier time.
     pub(super) fn trace_at(&self, at: Micros, text: String) {
-        self.state().trace.push((at, text));
+        self.state.lock().trace.push((at, text));
     }
 
     /// Increments a coverage counter.
     pub(super) fn count(&self, what: &'static str, times: u64) {
         if times > 0 {
-            *self.state().coverage.0.entry(what).or_default() += times;
+            *self.state.lock().coverage.0.entry(what).or_default() += times;
         }
     }
 
     /// Records a violation. Only the first is reported.
     pub(super) fn broke(&self, violation: Violation) {
         self.trace(format!("violation: {violation}"));
-        self.state().violation.get_or_insert(violation);
+        self.state.lock().violation.get_or_insert(violation);
     }
 
     /// Removes the tasks that have ended, and reports any that has panicked.
@@ -225,19 +222,19 @@ impl World {
     }
 
     pub(super) fn is_broken(&self) -> bool {
-        self.state().violation.is_some()
+        self.state.lock().violation.is_some()
     }
 
     /// Numbers the next fault and returns whether to inject it.
     pub(super) fn has_next_fault(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.faults += 1;
         self.faults.happens(state.faults - 1)
     }
 
     pub(super) fn end(&self) -> SimResult {
         self.count("bytes of snapshots", self.net.snapshot_bytes() as u64);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut trace = std::mem::take(&mut state.trace);
         trace.sort_by_key(|(at, _)| *at);
         let line = |(at, text): (Micros, String)| format!("{:>8.3} s  {text}", at as f64 / 1e6);
@@ -276,8 +273,8 @@ impl World {
 
     /// The number of a new node, whose clock may be wrong.
     pub(super) fn new_number(&self) -> u64 {
-        let mut rng = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut state = self.state();
+        let mut rng = self.clocks.lock();
+        let mut state = self.state.lock();
         state.last_number += 1;
         let number = state.last_number;
         if self.clocks_differ {
@@ -310,7 +307,7 @@ impl World {
             Arc::new(Disk { sync: sync.clone(), takes_ms: AtomicU64::new(SYNC_LATENCY.as_millis() as u64) });
         let turning = tokio::spawn(disk.clone().turn()).abort_handle();
         let incarnation = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.incarnations += 1;
             state.incarnations
         };
@@ -326,10 +323,10 @@ impl World {
         let watermark = Watermark::open(watermark, number).map_err(|error| cannot_start(number, error))?;
         let watermark = Arc::new(Mutex::new(watermark));
         // Like a real node, read the system clock only at startup.
-        let set = self.state().set.remove(&number);
+        let set = self.state.lock().set.remove(&number);
         self.count("clocks set", u64::from(set));
-        let skew = self.state().clocks.get(&number).copied().unwrap_or_default();
-        let drift = self.state().drifts.get(&number).copied().unwrap_or_default();
+        let skew = self.state.lock().clocks.get(&number).copied().unwrap_or_default();
+        let drift = self.state.lock().drifts.get(&number).copied().unwrap_or_default();
         let begun = self.begun;
         let clock: Clock = Arc::new(move || {
             let passed = i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX);
@@ -378,14 +375,14 @@ impl World {
         let files = self.layout.crawl_groups().iter().map(open).collect();
         let node =
             Node { groups, clock, engine, files, disk, crash_points, tasks, incarnation, failing: false };
-        self.state().up.insert(number, node);
+        self.state.lock().up.insert(number, node);
         self.trace(format!("node {number} is up"));
         Ok(())
     }
 
     /// Handles a fatal error in a node.
     pub(super) fn died(&self, number: u64, incarnation: u64, reason: &str) {
-        let (expected, crashed_in) = match self.state().up.get(&number) {
+        let (expected, crashed_in) = match self.state.lock().up.get(&number) {
             Some(node) if node.incarnation == incarnation => (node.failing, node.crash_points.crashed_in()),
             _ => return,
         };
@@ -405,7 +402,7 @@ impl World {
 
     /// Crashes a node. For each file, `keep` receives the number of unsynced writes and returns how many survive.
     pub(super) fn crash(&self, number: u64, mut keep: impl FnMut(usize) -> usize) {
-        let Some(node) = self.state().up.remove(&number) else { return };
+        let Some(node) = self.state.lock().up.remove(&number) else { return };
         self.net.leave(number);
         node.tasks.iter().for_each(AbortHandle::abort);
         let mut lost = 0;
@@ -418,56 +415,57 @@ impl World {
         // Detach the files, so that later writes by the old incarnation have no effect.
         let mut files = BTreeMap::new();
         for (group, open) in &node.files {
-            let mut detached = std::mem::take(&mut *open.lock().unwrap_or_else(PoisonError::into_inner));
+            let mut detached = std::mem::take(&mut *open.lock());
             let (spooled, _) = detached.crash(&mut keep);
             self.count("lost records", spooled);
             files.insert(*group, detached);
         }
-        self.state().down.insert(number, DiskContents { is_used: true, engine, files });
+        self.state.lock().down.insert(number, DiskContents { is_used: true, engine, files });
         // Other tasks may still hold the groups, but they can no longer reach the disk or the network.
         drop(node.groups);
     }
 
     /// Restarts a node. Returns whether it was down.
     pub(super) async fn start_again(self: &Arc<Self>, number: u64) -> Result<bool, Violation> {
-        let Some(held) = self.state().down.remove(&number) else { return Ok(false) };
+        let Some(held) = self.state.lock().down.remove(&number) else { return Ok(false) };
         self.start(number, held, false).await.map(|()| true)
     }
 
     /// Crashes a node and destroys its disk.
     pub(super) fn lose(&self, number: u64) {
         self.crash(number, |_| 0);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.down.remove(&number);
         state.lost.insert(number);
     }
 
     /// Marks a lost node as replaced.
     pub(super) fn replace(&self, number: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.lost.remove(&number);
         state.replaced.insert(number);
     }
 
     pub(super) fn up(&self) -> Vec<u64> {
-        self.state().up.keys().copied().collect()
+        self.state.lock().up.keys().copied().collect()
     }
 
     pub(super) fn down(&self) -> Vec<u64> {
-        self.state().down.keys().copied().collect()
+        self.state.lock().down.keys().copied().collect()
     }
 
     pub(super) fn lost(&self) -> Vec<u64> {
-        self.state().lost.iter().copied().collect()
+        self.state.lock().lost.iter().copied().collect()
     }
 
     pub(super) fn replaced(&self) -> Vec<u64> {
-        self.state().replaced.iter().copied().collect()
+        self.state.lock().replaced.iter().copied().collect()
     }
 
     /// A node's replica of a group, and its incarnation.
     pub(super) fn group(&self, number: u64, group: u32) -> Option<(Group, u64)> {
-        self.state()
+        self.state
+            .lock()
             .up
             .get(&number)
             .and_then(|node| Some((node.groups.get(&group)?.clone(), node.incarnation)))
@@ -475,7 +473,8 @@ impl World {
 
     /// A node's crawler files for a group, and its incarnation.
     pub(super) fn files(&self, number: u64, group: u32) -> Option<(Arc<Mutex<Files>>, u64)> {
-        self.state()
+        self.state
+            .lock()
             .up
             .get(&number)
             .and_then(|node| Some((node.files.get(&group)?.clone(), node.incarnation)))
@@ -483,17 +482,17 @@ impl World {
 
     /// The clock of a node.
     pub(super) fn clock(&self, number: u64) -> Option<Clock> {
-        self.state().up.get(&number).map(|node| node.clock.clone())
+        self.state.lock().up.get(&number).map(|node| node.clock.clone())
     }
 
     /// Whether this incarnation is still running.
     pub(super) fn is_up(&self, incarnation: u64) -> bool {
-        self.state().up.values().any(|node| node.incarnation == incarnation)
+        self.state.lock().up.values().any(|node| node.incarnation == incarnation)
     }
 
     /// Sets a node's sync latency.
     pub(super) fn slow_down(&self, number: u64, sync: Duration) {
-        if let Some(node) = self.state().up.get(&number) {
+        if let Some(node) = self.state.lock().up.get(&number) {
             node.disk.takes_ms.store(sync.as_millis() as u64, Relaxed);
         }
     }
@@ -501,12 +500,12 @@ impl World {
     /// How long each sync of a node's disk takes, in milliseconds.
     pub(super) fn sync_ms(&self, number: u64) -> u64 {
         let takes = |node: &Node| node.disk.takes_ms.load(Relaxed);
-        self.state().up.get(&number).map_or(SYNC_LATENCY.as_millis() as u64, takes)
+        self.state.lock().up.get(&number).map_or(SYNC_LATENCY.as_millis() as u64, takes)
     }
 
     /// Makes a node's disk fail soon.
     pub(super) fn inject_disk_fault(&self, number: u64, fault: Fault) {
-        if let Some(node) = self.state().up.get_mut(&number) {
+        if let Some(node) = self.state.lock().up.get_mut(&number) {
             node.failing = true;
             node.engine.inject(fault);
         }
@@ -514,18 +513,18 @@ impl World {
 
     /// The crash points of a node that is up.
     pub(super) fn crash_points(&self, number: u64) -> Option<Arc<CrashPoints>> {
-        self.state().up.get(&number).map(|node| node.crash_points.clone())
+        self.state.lock().up.get(&number).map(|node| node.crash_points.clone())
     }
 
     /// Nodes with a pending disk fault.
     pub(super) fn with_disk_faults(&self) -> Vec<u64> {
         let fails = |node: &Node| node.failing || node.crash_points.crashed_in().is_some();
-        self.state().up.iter().filter(|(_, node)| fails(node)).map(|(number, _)| *number).collect()
+        self.state.lock().up.iter().filter(|(_, node)| fails(node)).map(|(number, _)| *number).collect()
     }
 
     /// Sets the clock of a node's machine forward, or back.
     pub(super) fn set_clock(&self, number: u64, by_ms: i64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         *state.clocks.entry(number).or_default() += by_ms;
         state.set.insert(number);
     }
@@ -533,7 +532,7 @@ impl World {
     /// The metrics of a group on every node that is up.
     pub(super) fn metrics(&self, group: u32) -> Vec<(u64, GroupMetrics)> {
         let of = |(number, node): (&u64, &Node)| Some((*number, node.groups.get(&group)?.metrics()));
-        self.state().up.iter().filter_map(of).collect()
+        self.state.lock().up.iter().filter_map(of).collect()
     }
 
     /// The leader of a group's newest term.

@@ -1,6 +1,6 @@
-//! Runs the effects of the real commit [`Pipeline`](dolomedes::crawl::commit::Pipeline) on the simulated spool and sink.
+//! Runs the effects of the real commit [`Pipeline`](dolomedes_crawl::stages::s7_commit::Pipeline) on the simulated spool and sink.
 
-use dolomedes::crawl::commit::{CommittedBatch, Effect, ReplyError, SpoolRecord};
+use dolomedes_crawl::stages::s7_commit::{CommittedBatch, Effect, ReplyError, SpoolRecord};
 use dolomedes_raft::command::{Command, PutStatus, Reply};
 
 use super::{Context, Crawler, Event, Sabotage, Stop, Waiter, broken};

@@ -1,9 +1,10 @@
-//! In-memory models of `dolomedes_storage::spool` and `dolomedes::sink`. Unlike the real files, they can lose unsynced writes
+//! In-memory models of `dolomedes_storage::spool` and `dolomedes_sink::sink`. Unlike the real files, they can lose unsynced writes
 //! in a simulated power cut.
 
 use bytes::Bytes;
-use dolomedes::{crawl::commit::recovery, record::Envelope, totals::Class};
+use dolomedes_crawl::stages::s7_commit::recovery;
 use dolomedes_raft::command::{Command, Outcome};
+use dolomedes_sink::{record::Envelope, totals::Class};
 
 use super::{Expected, Stop, broken};
 
@@ -110,7 +111,7 @@ impl Files {
     /// The URL and outcome of each durable record in the sink.
     pub(crate) fn records(&self) -> Result<Vec<(String, Expected)>, Stop> {
         let read = |record: &Delivered| {
-            let envelope = Envelope::decode(&record.body)?;
+            let (envelope, _) = Envelope::decode(&record.body)?;
             let url = String::from_utf8_lossy(&envelope.line).into_owned();
             let outcome = match (envelope.class, envelope.outcome) {
                 (Class::Ok | Class::ErrorStatus, Outcome::Done { bytes, .. }) => Expected::Fetched(bytes),

@@ -1,4 +1,4 @@
-//! A model of `dolomedes::crawl::driver` around the real host scheduler, robots rules and commit pipeline. The caller owns time
+//! A model of `dolomedes_crawl::crawl::driver` around the real host scheduler, robots rules and commit pipeline. The caller owns time
 //! and the log: the crawler emits commands and timed events, and is fed their results. The [crawl simulator](crate::sim) runs
 //! one crawler, and the [cluster simulator](crate::cluster) one per node.
 
@@ -11,19 +11,17 @@ mod web;
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
-use dolomedes::{
-    crawl::{
-        HostId, HostScheduler, LeasedTask, Start, Task,
-        commit::{Finished, Pipeline, Recorded, recovery},
-    },
+use dolomedes_crawl::{
+    crawl::{HostId, HostScheduler, LeasedTask, Start, Task},
     politeness::FetchResult,
     robots::{RobotsAnswer, RobotsPolicy, RobotsVerdict},
-    totals::Class,
-    url::fingerprint,
+    stages::s7_commit::{Finished, Pipeline, Recorded, recovery},
 };
+use dolomedes_document::url::fingerprint::fingerprint;
 use dolomedes_raft::command::{
     Attached, Command, Consumer, LeaseRef, NewMessage, Outcome, PolitenessUpdate, QueueId, QueueState, Reply,
 };
+use dolomedes_sink::totals::Class;
 
 pub use self::web::Expected;
 use self::web::{Answer, host_of};
@@ -302,7 +300,7 @@ impl Crawler {
                     forbidden_disallows: false,
                     retry_min_ms: RETRY_DELAY * context.environment.web.second_ms(),
                 };
-                let verdict = RobotsVerdict::from_answer(robots, &policy, previous.as_deref(), now);
+                let verdict = RobotsVerdict::from_answer(robots, None, &policy, previous.as_deref(), now);
                 if verdict.crawl_delay().is_some() {
                     let delay_ms = context.environment.web.crawl_delay_ms(&name);
                     context.environment.politeness.crawl_delay(&name, delay_ms, context.at.run);

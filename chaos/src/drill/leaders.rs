@@ -2,11 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use dolomedes_netproto::wire::{Client, v1};
+use parking_lot::Mutex;
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
@@ -75,8 +76,8 @@ async fn ask(client: Client, (id, address): (u64, String), begun: Instant, group
 
 fn note(status: &v1::StatusReply, begun: Instant, groups: &Groups, events: &Events) {
     let at = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-    let mut groups = groups.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut events = events.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut groups = groups.lock();
+    let mut events = events.lock();
     for group in &status.groups {
         let news = groups.entry(group.group).or_default().merge(group);
         events.extend(news.into_iter().flatten().map(|(what, text)| Event { at, what, text }));

@@ -8,7 +8,7 @@ mod storm;
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -18,6 +18,7 @@ use dolomedes_netproto::wire::{
     Client, ClientError,
     v1::{self, NewMessage, QueueRules, result::Outcome},
 };
+use parking_lot::Mutex;
 pub(super) use storm::Storm;
 use tokio::task::JoinSet;
 
@@ -89,7 +90,7 @@ impl Shared {
     }
 
     fn note(&self, at: Micros, kind: Kind) {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).push((at, kind));
+        self.acknowledged.lock().push((at, kind));
     }
 
     /// Runs a client and records its error, if any.
@@ -99,7 +100,7 @@ impl Shared {
     ) -> Result<ClientHistory, ClientError> {
         let ended = work.await;
         if let Err(error) = &ended {
-            self.gave_up.lock().unwrap_or_else(PoisonError::into_inner).push(error.to_string());
+            self.gave_up.lock().push(error.to_string());
         }
         ended
     }
@@ -110,7 +111,7 @@ impl Shared {
         if let ClientError::NoAnswer { last, .. } = error {
             let text = format!("a client timed out; last error: {last}");
             let event = Event { at: self.now(), what: EventKind::Seen, text };
-            self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
+            self.events.lock().push(event);
         }
         matches!(error, ClientError::NoAnswer { .. } | ClientError::Unknown(_))
     }
@@ -232,12 +233,12 @@ impl Load {
 
     /// The times of all acknowledged writes so far.
     pub(super) fn acknowledged(&self) -> Vec<(Micros, Kind)> {
-        self.shared.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.acknowledged.lock().clone()
     }
 
     /// The errors of clients that stopped early.
     pub(super) fn gave_up(&self) -> Vec<String> {
-        self.shared.gave_up.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.gave_up.lock().clone()
     }
 
     /// Sets whether consumers overrun their leases.

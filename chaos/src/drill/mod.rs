@@ -40,7 +40,6 @@ pub use report::{Report, Verdict};
 use rig::{Rig, Timeline};
 pub use totals::Totals;
 
-pub use crate::compat::drill::*;
 use crate::invariant::text_of_panic;
 
 /// Set once the process runs in a private mount namespace.

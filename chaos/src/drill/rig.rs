@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -12,6 +12,7 @@ use dolomedes_tests::{
     say,
     wait::{eventually, is_interrupted, pause},
 };
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 use super::{
@@ -139,7 +140,7 @@ impl Rig {
     pub(super) fn note(&self, what: EventKind, text: impl Into<String>) {
         let event = Event { at: self.load.now(), what, text: text.into() };
         self.say(&event.text);
-        self.events.lock().unwrap_or_else(PoisonError::into_inner).push(event);
+        self.events.lock().push(event);
     }
 
     fn say(&self, text: &str) {
@@ -148,7 +149,7 @@ impl Rig {
 
     /// The time of the last fault.
     pub(super) fn last_fault(&self) -> Micros {
-        let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        let events = self.events.lock();
         events.iter().filter(|event| event.what == EventKind::Fault).map(|event| event.at).max().unwrap_or(0)
     }
 
@@ -250,7 +251,7 @@ impl Rig {
         let ended = self.ended.unwrap_or_else(|| self.load.now());
         let mut acknowledged = self.load.acknowledged();
         acknowledged.retain(|(at, _)| *at <= ended);
-        let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut events = self.events.lock().clone();
         events.sort_by_key(|event| event.at);
         Timeline { events, acknowledged, ended }
     }

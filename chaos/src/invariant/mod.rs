@@ -16,8 +16,6 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
 };
 
-pub use crate::compat::invariant::*;
-
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dolomedes::crawl::Task;
+use dolomedes_crawl::crawl::Task;
 use dolomedes_raft::command::{Command, Fence, MessageId, Outcome, Reply};
 
 use super::{Violation, violation};

@@ -16,7 +16,6 @@ use std::fmt;
 pub use disk::Lost;
 
 use self::{node::Node, plan::Cut, world::World};
-pub use crate::compat::sim::*;
 pub use crate::crawler::{Expected, Sabotage};
 use crate::{
     crawler::{Stop, broken},

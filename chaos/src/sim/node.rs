@@ -1,6 +1,6 @@
 //! The event loop of one run of the simulated node.
 
-use dolomedes::crawl::LEASE_TTL_MS;
+use dolomedes_crawl::crawl::LEASE_TTL_MS;
 
 use super::{Stop, broken, log::Log, world::World};
 use crate::crawler::{self, Crawler, End, Events, Waiter};

@@ -1,8 +1,8 @@
-//! A model of `dolomedes::crawl::open`: replay the log, create or resume the job, and recover the spool. A power cut can
+//! A model of `dolomedes_crawl::crawl::open`: replay the log, create or resume the job, and recover the spool. A power cut can
 //! interrupt any step.
 
 use bytes::Bytes;
-use dolomedes::{
+use dolomedes_crawl::{
     crawl::{HostScheduler, LEASE_TTL_MS, SchedulerLimits},
     politeness::PolitenessRules,
 };

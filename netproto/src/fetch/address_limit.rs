@@ -2,11 +2,9 @@
 //!
 //! The limit is in the fetcher, because only the fetcher knows where a request goes.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A request that has waited this long goes ahead. Its caller may hold a large body that the requests before it wait for.
@@ -62,7 +60,7 @@ impl AddressLimit {
     /// How far the limit affects the current requests.
     pub fn load(&self) -> AddressLoad {
         let mut load = AddressLoad::default();
-        for busy in self.busy().values() {
+        for busy in self.busy.lock().values() {
             load.requests += busy.requests;
             load.waiting += busy.requests.saturating_sub(self.limit);
             // Some of a caller's slots are always between two requests.
@@ -75,7 +73,7 @@ impl AddressLimit {
 
     pub(super) async fn acquire(&self, destination: Destination) -> AddressPermit {
         let slots = {
-            let mut all = self.busy();
+            let mut all = self.busy.lock();
             let idle = || Busy { slots: Arc::new(Semaphore::new(self.limit)), requests: 0 };
             let busy = all.entry(destination.clone()).or_insert_with(idle);
             busy.requests += 1;
@@ -87,10 +85,6 @@ impl AddressLimit {
             permit.slot = Some(slot);
         }
         permit
-    }
-
-    fn busy(&self) -> MutexGuard<'_, HashMap<Destination, Busy>> {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -104,7 +98,7 @@ pub(super) struct AddressPermit {
 
 impl Drop for AddressPermit {
     fn drop(&mut self) {
-        let mut all = self.limit.busy();
+        let mut all = self.limit.busy.lock();
         let Some(busy) = all.get_mut(&self.destination) else { return };
         busy.requests -= 1;
         if busy.requests == 0 {

@@ -52,10 +52,8 @@ pub struct TransportOptions {
     /// The client certificate.
     pub identity: Option<ClientIdentity>,
     /// How many requests an origin gets at once, if that is known. They divide a connection's flow-control window.
-    #[doc(hidden)]
     pub per_host: Option<u32>,
     /// Bounds the requests to each address or proxy.
-    #[doc(hidden)]
     pub address_limit: Option<AddressLimit>,
 }
 

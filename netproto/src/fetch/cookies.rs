@@ -5,15 +5,20 @@
 mod syntax;
 mod transfer;
 
-use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::{Duration, SystemTime},
+};
 
 use cookie_store::{Cookie, CookieDomain, CookieExpiration, CookieStore, RawCookie};
 use dolomedes_url::AsWritten as _;
 use http::header::{self, HeaderMap, HeaderValue};
+use parking_lot::{Mutex, MutexGuard};
 use url::{Host, Url};
 
 pub use self::transfer::SavedCookie;
@@ -80,7 +85,6 @@ impl CookieJar {
     }
 
     /// The first site that has lost a cookie to the limits. It is returned once.
-    #[doc(hidden)]
     pub fn take_first_eviction(&self) -> Option<&str> {
         self.first_eviction
             .get()
@@ -120,7 +124,6 @@ impl CookieJar {
     }
 
     /// The names and values that a script on the page at `url` may read.
-    #[doc(hidden)]
     pub fn for_scripts(&self, partition: u64, url: &Url) -> Vec<(String, String)> {
         let Some(key) = site(url).map(|site| (partition, site)) else { return Vec::new() };
         let mut shard = self.shard(&key);
@@ -251,7 +254,7 @@ impl CookieJar {
 }
 
 fn lock(shard: &Mutex<HashMap<Key, Site>>) -> MutexGuard<'_, HashMap<Key, Site>> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
+    shard.lock()
 }
 
 /// The registrable domain of a URL's host; the host itself if it is an address, a public suffix or a name of one label.

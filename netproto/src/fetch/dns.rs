@@ -1,24 +1,31 @@
 //! DNS lookups with the system configuration: `/etc/hosts`, then the name servers in `/etc/resolv.conf`. The
 //! resolver is created lazily, so fetching from IP addresses needs no configuration, and again when either file changes.
 
-use std::net::IpAddr;
-use std::os::unix::fs::MetadataExt as _;
-use std::pin::pin;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::time::{Duration, Instant, SystemTime};
+use std::{
+    net::IpAddr,
+    os::unix::fs::MetadataExt as _,
+    pin::pin,
+    sync::{Arc, LazyLock},
+    time::{Duration, Instant, SystemTime},
+};
 
 use futures_util::future::{Either, select};
-use hickory_resolver::TokioResolver;
-use hickory_resolver::config::{ResolveHosts, ResolverConfig, ResolverOpts};
-use hickory_resolver::net::NetError;
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::system_conf::read_system_conf;
+use hickory_resolver::{
+    TokioResolver,
+    config::{ResolveHosts, ResolverConfig, ResolverOpts},
+    net::{NetError, runtime::TokioRuntimeProvider},
+    proto::rr::{Name, RecordType},
+    system_conf::read_system_conf,
+};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::budget::BUDGET;
-use super::names::{Http3Lookup, Http3Record, Resolve, ResolveError, ResolveErrorKind, Resolving};
-use super::{https_record, phase};
+use super::{
+    budget::BUDGET,
+    https_record,
+    names::{Http3Lookup, Http3Record, Resolve, ResolveError, ResolveErrorKind, Resolving},
+    phase,
+};
 
 /// How long the AAAA answer is awaited once there is an IPv4 address. Some name servers never send it.
 const AAAA_GRACE: Duration = Duration::from_millis(250);
@@ -98,7 +105,7 @@ impl SystemResolver {
     }
 
     fn current(&self) -> Loaded {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loaded = self.loaded.lock();
         if let Some(loaded) = loaded.as_ref().filter(|loaded| loaded.checked.elapsed() < RECHECK_INTERVAL) {
             return loaded.clone();
         }

@@ -1,21 +1,18 @@
 //! Intermediate certificates that a server forgot to send: where to get them (Authority Information Access, RFC 5280
 //! 4.2.2.1), and a cache of downloads. They only complete a chain; they are never trusted as roots.
 
-use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
 use lru::LruCache;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use tokio::sync::OnceCell;
-use tokio::time::Instant;
+use parking_lot::{Mutex, MutexGuard};
+use rustls::pki_types::{CertificateDer, pem::PemObject};
+use tokio::{sync::OnceCell, time::Instant};
 use url::Url;
-use x509_cert::Certificate;
-use x509_cert::der::Decode;
-use x509_cert::der::oid::db::rfc5280::ID_AD_CA_ISSUERS;
-use x509_cert::ext::pkix::AuthorityInfoAccessSyntax;
-use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::{
+    Certificate,
+    der::{Decode, oid::db::rfc5280::ID_AD_CA_ISSUERS},
+    ext::pkix::{AuthorityInfoAccessSyntax, name::GeneralName},
+};
 
 /// Maximum number of certificates downloaded for one chain.
 pub(super) const MAX_MISSING: usize = 3;
@@ -46,7 +43,7 @@ impl Intermediates {
 
     /// The cache, without an expired entry for `url`.
     fn fresh(&self, url: &Url) -> MutexGuard<'_, Cache> {
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if cache.peek(url).and_then(|cell| cell.get()).is_some_and(|it| it.expires <= Instant::now()) {
             cache.pop(url);
         }

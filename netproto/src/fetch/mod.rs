@@ -62,7 +62,6 @@ mod trust;
 mod window;
 mod written;
 
-#[doc(hidden)]
 pub use address_limit::{AddressLimit, AddressLoad};
 pub use body::{Cut, Limits, MAX_CODINGS, decode_body};
 pub use client_identity::{ClientIdentity, IdentityError};
@@ -79,5 +78,4 @@ pub use static_names::{BadStaticName, StaticNames};
 pub use timings::Timings;
 pub use tls::{TlsInfo, tls_config};
 pub use tls_profile::TlsProfile;
-#[doc(hidden)]
 pub use transport::spare_requests;

@@ -2,23 +2,27 @@
 //! guard. The HTTP library uses this as its resolver and dials only the addresses returned here, so DNS
 //! rebinding cannot bypass the guard.
 
-use std::future::Future;
-use std::net::{IpAddr, SocketAddr};
-use std::num::NonZeroUsize;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{
+    future::Future,
+    net::{IpAddr, SocketAddr},
+    num::NonZeroUsize,
+    pin::Pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use lru::LruCache;
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use parking_lot::Mutex;
+use tokio::{sync::Semaphore, time::Instant};
 
-use super::address_limit::AddressLimit;
-use super::failing_names::FailingNames;
-use super::failover::Failover;
-use super::guard::AddressGuard;
-use super::phase::{self, Phase};
-use super::static_names::StaticNames;
+use super::{
+    address_limit::AddressLimit,
+    failing_names::FailingNames,
+    failover::Failover,
+    guard::AddressGuard,
+    phase::{self, Phase},
+    static_names::StaticNames,
+};
 
 /// Addresses that are remembered as having failed before a response.
 const MAX_DEMOTED: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
@@ -52,7 +56,6 @@ pub trait Resolve: Send + Sync + 'static {
     }
 
     /// A number that changes with the name servers. The failures of earlier ones are then forgotten.
-    #[doc(hidden)]
     fn generation(&self) -> u64 {
         0
     }
@@ -121,7 +124,7 @@ impl Names {
 
     /// Makes later connections try `address` after the other addresses of its host.
     pub(super) fn demote(&self, address: IpAddr) {
-        self.shared.demoted().put(address, Instant::now());
+        self.shared.demoted.lock().put(address, Instant::now());
     }
 
     /// The order in which to dial `addresses`.
@@ -177,12 +180,8 @@ impl Shared {
 
     fn order(&self, addresses: Vec<IpAddr>) -> Failover {
         Failover::new(addresses, |address| {
-            self.demoted().peek(address).copied().filter(|at| at.elapsed() < DEMOTION)
+            self.demoted.lock().peek(address).copied().filter(|at| at.elapsed() < DEMOTION)
         })
-    }
-
-    fn demoted(&self) -> MutexGuard<'_, LruCache<IpAddr, Instant>> {
-        self.demoted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
@@ -196,8 +195,8 @@ impl Shared {
 
     async fn look_up(&self, name: &str) -> Result<Vec<IpAddr>, ResolveError> {
         let generation = self.resolver.generation();
-        self.failing().set_generation(generation);
-        if let Some(message) = self.failing().get(name, Instant::now()) {
+        self.failing.lock().set_generation(generation);
+        if let Some(message) = self.failing.lock().get(name, Instant::now()) {
             let message = format!("{message} (remembered)");
             return Err(ResolveError { kind: ResolveErrorKind::Failed, message });
         }
@@ -206,7 +205,7 @@ impl Shared {
         if self.resolver.generation() != generation {
             return answer;
         }
-        let mut failing = self.failing();
+        let mut failing = self.failing.lock();
         match &answer {
             Err(error) if matches!(error.kind, ResolveErrorKind::Failed | ResolveErrorKind::Timeout) => {
                 failing.failed(name, &error.message, Instant::now());
@@ -214,10 +213,6 @@ impl Shared {
             _ => failing.answered(name),
         }
         answer
-    }
-
-    fn failing(&self) -> MutexGuard<'_, FailingNames> {
-        self.failing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn permitted(&self, name: &str, mut found: Vec<IpAddr>) -> Result<Vec<IpAddr>, ResolveError> {

@@ -7,20 +7,27 @@
 //! TLS starts when rustls asks its session store for a hint, which it does exactly when it builds a
 //! ClientHello.
 
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::Instant,
+};
 use url::Url;
 
-use super::address_limit::{AddressLimit, AddressPermit, Destination};
-use super::failover::Failover;
-use super::timings::Timings;
-use super::tls::TlsInfo;
+use super::{
+    address_limit::{AddressLimit, AddressPermit, Destination},
+    failover::Failover,
+    timings::Timings,
+    tls::TlsInfo,
+};
 
 tokio::task_local! {
     static CURRENT: Arc<Progress>;
@@ -104,15 +111,15 @@ impl Progress {
     /// The progress of another try, which takes over the permit and the time spent in queues.
     pub(super) fn for_resend(&self) -> Arc<Self> {
         let next = Self::new(Instant::now());
-        next.state().permit = self.state().permit.take();
-        next.state().queued = self.state().queued;
+        next.0.lock().permit = self.0.lock().permit.take();
+        next.0.lock().queued = self.0.lock().queued;
         next
     }
 
     /// Waits until `limit` allows a request to `destination`, with the deadlines paused. The permit replaces any other.
     pub(super) async fn queue_for(&self, limit: &AddressLimit, destination: Destination) {
         let phase = {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             if state.permit.as_ref().is_some_and(|permit| permit.destination == destination) {
                 return;
             }
@@ -121,12 +128,8 @@ impl Progress {
         };
         self.enter(Phase::Queued);
         let permit = limit.acquire(destination).await;
-        self.state().permit = Some(permit);
+        self.0.lock().permit = Some(permit);
         self.enter(phase);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Polls something on behalf of this exchange.
@@ -141,60 +144,60 @@ impl Progress {
 
     /// Marks that the connection for this exchange is open.
     pub(super) fn connected(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.enter(Phase::Waiting);
         state.opened = true;
     }
 
     /// Notes that the server has refused the request without processing it.
     pub(super) fn set_unprocessed(&self) {
-        self.state().unprocessed = true;
+        self.0.lock().unprocessed = true;
     }
 
     pub(super) fn is_unprocessed(&self) -> bool {
-        self.state().unprocessed
+        self.0.lock().unprocessed
     }
 
     /// Whether the request went out on a connection that was open before, which the server may have closed meanwhile.
     pub(super) fn may_be_stale(&self) -> bool {
-        let state = self.state();
+        let state = self.0.lock();
         state.phase == Phase::Waiting && !state.opened
     }
 
     /// Why the server's certificate was rejected.
     pub(super) fn take_rejection(&self) -> Option<String> {
-        self.state().rejection.take()
+        self.0.lock().rejection.take()
     }
 
     /// The phase and when it began.
     pub(super) fn phase(&self) -> (Phase, Instant) {
-        let state = self.state();
+        let state = self.0.lock();
         (state.phase, state.since)
     }
 
     /// Ends the current phase and begins `phase`.
     pub(super) fn enter(&self, phase: Phase) {
-        self.state().enter(phase);
+        self.0.lock().enter(phase);
     }
 
     /// Time spent in [`Phase::Queued`].
     pub(super) fn queued(&self) -> Duration {
-        self.state().queued.unwrap_or_default()
+        self.0.lock().queued.unwrap_or_default()
     }
 
     /// Reads or changes the addresses left to try.
     pub(super) fn failover<R>(&self, with: impl FnOnce(&mut Failover) -> R) -> R {
-        with(&mut self.state().failover)
+        with(&mut self.0.lock().failover)
     }
 
     /// The URL of the certificate that the server's chain lacked.
     pub(super) fn missing_issuer(&self) -> Option<Url> {
-        self.state().missing_issuer.clone()
+        self.0.lock().missing_issuer.clone()
     }
 
     /// The timings up to now, of an exchange that began at `started`.
     pub(super) fn timings(&self, started: Instant) -> Timings {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let phase = state.phase;
         if phase != Phase::Waiting {
             // Close the phase in which the exchange failed.
@@ -212,7 +215,7 @@ impl Progress {
 
     /// The TLS parameters, if this exchange opened the session.
     pub(super) fn take_tls(&self) -> Option<TlsInfo> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.opened { state.tls_info.take() } else { None }
     }
 }
@@ -224,7 +227,7 @@ pub(super) fn current() -> Option<Arc<Progress>> {
 
 /// Records why the server's certificate was rejected. QUIC errors do not carry the details.
 pub(super) fn note_rejection(message: String) {
-    let _ = CURRENT.try_with(|progress| progress.state().rejection = Some(message));
+    let _ = CURRENT.try_with(|progress| progress.0.lock().rejection = Some(message));
 }
 
 /// Sets the phase of the exchange that is being polled, if any.
@@ -247,7 +250,7 @@ pub(super) async fn queue_for_dns(semaphore: &Semaphore, permits: u32) -> Option
 
 /// Records where the certificate that the server's chain lacks can be downloaded.
 pub(super) fn note_missing_issuer(url: Url) {
-    let _ = CURRENT.try_with(|progress| progress.state().missing_issuer = Some(url));
+    let _ = CURRENT.try_with(|progress| progress.0.lock().missing_issuer = Some(url));
 }
 
 /// Marks the beginning of a TLS handshake.
@@ -258,7 +261,7 @@ pub(super) fn enter_tls() {
 
 /// Updates the TLS parameters of the current exchange.
 pub(super) fn note_tls(note: impl FnOnce(&mut TlsInfo)) {
-    let _ = CURRENT.try_with(|progress| note(progress.state().tls_info.get_or_insert_default()));
+    let _ = CURRENT.try_with(|progress| note(progress.0.lock().tls_info.get_or_insert_default()));
 }
 
 /// Wraps the library's connector.

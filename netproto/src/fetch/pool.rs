@@ -4,13 +4,14 @@
 //! multiplexed connection, since each may have to reconnect. Requests wait for a slot in FIFO order, and pooled
 //! connections make room for them, least recently used origin first.
 
-use std::collections::VecDeque;
-use std::hash::Hash;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{collections::VecDeque, hash::Hash};
 
 use lru::LruCache;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Duration, Instant};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::{Duration, Instant},
+};
 
 /// A broad crawl returns to each host after one politeness delay, in turn. Evicting by LRU within that time would close
 /// every connection just before its next use.
@@ -50,11 +51,7 @@ struct Origin<C> {
     used: Instant,
 }
 
-impl<K, C> Pool<K, C> {
-    fn state(&self) -> MutexGuard<'_, State<K, C>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl<K, C> Pool<K, C> {}
 
 impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
     pub(super) fn new(limits: PoolLimits) -> Self {
@@ -66,7 +63,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
     pub(super) async fn acquire(&self, key: K) -> (Slot<'_, K, C>, Option<C>) {
         // The semaphore is never closed.
         let permit = self.slots.acquire().await.ok();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.active += 1;
         let (connection, shared) = match state.touch(&key) {
             Some(origin) if origin.multiplexed => (origin.connections.front().cloned(), true),
@@ -83,7 +80,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
 
     /// Closes the pooled connections of the origins that have had no request for `unused`.
     pub(super) fn close_unused(&self, unused: Duration) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         while let Some((key, oldest)) = state.origins.peek_lru()
             && oldest.used.elapsed() > unused
         {
@@ -94,7 +91,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Pool<K, C> {
 
     /// Closes the pooled connections of the origins that match.
     pub(super) fn close(&self, matches: impl Fn(&K) -> bool) {
-        let State { origins, pooled, .. } = &mut *self.state();
+        let State { origins, pooled, .. } = &mut *self.state.lock();
         origins.retain(|key, origin| {
             let close = matches(key);
             if close {
@@ -166,7 +163,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
         if std::mem::replace(&mut self.shared, true) {
             return None;
         }
-        let mut state = self.pool.state();
+        let mut state = self.pool.state.lock();
         if let Some(origin) = state.origins.get(&self.key).filter(|origin| origin.multiplexed) {
             return origin.connections.front().cloned();
         }
@@ -181,7 +178,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
         open: impl FnOnce() -> T,
     ) -> T {
         self.shared = true;
-        let mut state = self.pool.state();
+        let mut state = self.pool.state.lock();
         let origin = state.origins.get(&self.key).filter(|origin| origin.multiplexed);
         if let Some(connection) = origin.and_then(|origin| origin.connections.front()).and_then(usable) {
             return connection;
@@ -194,7 +191,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
     /// Withdraws the shared connection, if this request used it. The origin's next request opens another.
     pub(super) fn unshare(&self) {
         if self.shared {
-            self.pool.state().remove(&self.key);
+            self.pool.state.lock().remove(&self.key);
         }
     }
 
@@ -203,7 +200,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
         if self.shared || per_origin == 0 {
             return;
         }
-        let mut state = self.pool.state();
+        let mut state = self.pool.state.lock();
         self.counted = false;
         state.active -= 1;
         let empty = || Origin { connections: VecDeque::new(), multiplexed: false, used: Instant::now() };
@@ -219,7 +216,7 @@ impl<K: Hash + Eq + Clone, C: Clone> Slot<'_, K, C> {
 impl<K, C> Drop for Slot<'_, K, C> {
     fn drop(&mut self) {
         if self.counted {
-            self.pool.state().active -= 1;
+            self.pool.state.lock().active -= 1;
         }
     }
 }
@@ -293,7 +290,7 @@ mod tests {
             }
             drop(held);
             pool.close(|_| true);
-            let state = pool.state();
+            let state = pool.state.lock();
             prop_assert_eq!((Arc::strong_count(&open), state.pooled, state.active), (1, 0, 0));
         }
     }

@@ -3,23 +3,30 @@
 //! reqwest can neither bound its pool over all hosts nor close one connection. So each connection is a `Client` of its
 //! own, which serves one origin, keeps one socket, and closes it when dropped. Clients share their resolver and TLS state.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use http::{HeaderMap, StatusCode, Version, header};
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::{Client, Response};
 use url::Url;
 
-use super::budget::BUDGET;
-use super::config::{ConfigError, FetcherConfig, HttpVersions, TransportOptions};
-use super::exchange::{Fetched, origin};
-use super::failover::Failover;
-use super::http3::Link;
-use super::names::Names;
-use super::phase::PhaseLayer;
-use super::pool::{Pool, Slot};
-use super::window::{Window, Windows};
+use super::{
+    budget::BUDGET,
+    config::{ConfigError, FetcherConfig, HttpVersions, TransportOptions},
+    exchange::{Fetched, origin},
+    failover::Failover,
+    http3::Link,
+    names::Names,
+    phase::PhaseLayer,
+    pool::{Pool, Slot},
+    window::{Window, Windows},
+};
 
 /// Maximum number of response header fields. More fail the exchange.
 const MAX_HEADERS: usize = 256;
@@ -246,7 +253,7 @@ impl Connection {
 
     /// The address that it has dialled last, and the host's further ones. Empty if it has looked up no name.
     pub(super) fn addresses(&self) -> MutexGuard<'_, Failover> {
-        self.tcp.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tcp.addresses.lock()
     }
 
     /// Keeps later requests off this connection.

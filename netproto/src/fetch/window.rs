@@ -6,10 +6,10 @@
 //!
 //! hyper's adaptive window is not used, because it has no bound over all connections.
 
-use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{num::NonZeroUsize, sync::Arc};
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The stream window that needs no budget.
@@ -76,7 +76,7 @@ impl Windows {
 
     /// The window for a new connection.
     pub(super) fn open(&self, origin: &str) -> Window {
-        let reserved = if self.large_origins().contains(origin) { 0 } else { RESERVED_BYTES };
+        let reserved = if self.large_origins.lock().contains(origin) { 0 } else { RESERVED_BYTES };
         self.wide(reserved).unwrap_or_else(|| self.narrow())
     }
 
@@ -85,7 +85,7 @@ impl Windows {
         if body_bytes < LARGE_BODY {
             return false;
         }
-        self.large_origins().put(origin.to_owned(), ());
+        self.large_origins.lock().put(origin.to_owned(), ());
         !window.is_wide() && self.wide(0).is_some()
     }
 
@@ -97,10 +97,6 @@ impl Windows {
         }
         let charge = self.budget.try_acquire_many(connection).ok()?;
         Some(Window { stream, connection, charge: Some(Arc::new(charge)) })
-    }
-
-    fn large_origins(&self) -> MutexGuard<'_, LruCache<String, ()>> {
-        self.large_origins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

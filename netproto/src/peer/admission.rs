@@ -1,19 +1,25 @@
 //! Admission of peer requests. Checks the metadata, the client certificate and the membership before the payload is
 //! read, and limits each peer's connections and requests.
 
-use std::collections::HashMap;
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-
-use rustls::pki_types::CertificateDer;
-use tonic::service::Interceptor;
-use tonic::{Request, Status};
-
-use super::bounds::{
-    CONNECTIONS_PER_PEER, CONTROL_CALLS, PROTOCOL_VERSION, SERVER_SLACK, SNAPSHOT_CALLS, STREAMS_PER_PEER,
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{Arc, OnceLock},
 };
-use super::hello::{Hello, LaneKind, Member};
-use super::{NodeNumber, Security, security, status, version};
+
+use parking_lot::Mutex;
+use rustls::pki_types::CertificateDer;
+use tonic::{Request, Status, service::Interceptor};
+
+use super::{
+    NodeNumber, Security,
+    bounds::{
+        CONNECTIONS_PER_PEER, CONTROL_CALLS, MIN_CLUSTER_VERSION, SERVER_SLACK, SNAPSHOT_CALLS,
+        STREAMS_PER_PEER,
+    },
+    hello::{Hello, LaneKind, Member},
+    security, status, version,
+};
 
 /// Decides which nodes belong to the cluster. Called for every request and new stream, so it must not block.
 pub trait Membership: Send + Sync + 'static {
@@ -25,7 +31,7 @@ pub trait Membership: Send + Sync + 'static {
 
     /// The cluster version. Nodes whose binary does not support it are refused.
     fn cluster_version(&self) -> u32 {
-        PROTOCOL_VERSION
+        MIN_CLUSTER_VERSION
     }
 }
 
@@ -118,7 +124,7 @@ impl Gate {
         let connection = request.extensions().get::<PeerConnection>();
         let connection = connection
             .ok_or_else(|| status::refused("the server attached no connection info to the request"))?;
-        let mut owner = connection.0.owner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut owner = connection.0.owner.lock();
         match &*owner {
             Some((node, _)) if *node == hello.from => {}
             Some((node, _)) => {
@@ -203,12 +209,8 @@ impl Counted {
 struct Table(Arc<Mutex<HashMap<NodeNumber, [usize; 4]>>>);
 
 impl Table {
-    fn rows(&self) -> MutexGuard<'_, HashMap<NodeNumber, [usize; 4]>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn take(&self, node: NodeNumber, what: Counted) -> Result<Permit, Status> {
-        let mut rows = self.rows();
+        let mut rows = self.0.lock();
         let row = rows.entry(node).or_default();
         if row[what.slot()] >= what.limit() {
             let reason = format!("node {node} has {} {} here already", what.limit(), what.name());
@@ -229,7 +231,7 @@ struct Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut rows = self.table.rows();
+        let mut rows = self.table.0.lock();
         if let Some(row) = rows.get_mut(&self.node) {
             row[self.what.slot()] = row[self.what.slot()].saturating_sub(1);
             if *row == [0; 4] {
@@ -306,7 +308,7 @@ mod tests {
         let gate = gate();
         let refused = gate.admit(&request(&PeerConnection::new(None), 11, LaneKind::Append)).unwrap_err();
         assert_eq!((refused.code(), refused.message()), (Code::FailedPrecondition, "node 11 was removed"));
-        assert!(gate.table.rows().is_empty());
+        assert!(gate.table.0.lock().is_empty());
     }
 
     #[test]
@@ -342,6 +344,6 @@ mod tests {
             gate.admit(&request(&connections[0], 2, line)).unwrap();
         }
         drop(connections);
-        assert!(gate.table.rows().is_empty());
+        assert!(gate.table.0.lock().is_empty());
     }
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The oldest version of the protocol between nodes. A node speaks it until it learns of a higher cluster version.
-pub const PROTOCOL_VERSION: u32 = 1;
+/// The oldest cluster version that this binary works in, which is that of 0.1.3.
+pub const MIN_CLUSTER_VERSION: u32 = 6;
 
 /// The newest cluster version that this binary supports.
 pub const MAX_CLUSTER_VERSION: u32 = 6;

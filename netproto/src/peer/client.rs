@@ -4,19 +4,20 @@ use std::{
     collections::HashMap,
     io::ErrorKind,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
     },
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::{net::TcpStream, runtime::Handle, sync::Notify};
 use tonic::Request;
 
 use super::{
     Lane, NodeNumber, PeerError, PeerStream, Pending, Security, Transport,
-    bounds::PROTOCOL_VERSION,
+    bounds::MIN_CLUSTER_VERSION,
     connection::{LaneConnection, seal, stub, unreachable},
     frame,
     hello::{self, ANY_NODE, Hello, Member},
@@ -87,7 +88,7 @@ impl Entry {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.book.get_mut().unwrap_or_else(PoisonError::into_inner).values().for_each(Entry::close);
+        self.book.get_mut().values().for_each(Entry::close);
     }
 }
 
@@ -103,7 +104,7 @@ impl PeerClient {
             book: Mutex::default(),
             book_changed: Notify::new(),
             is_capped: AtomicBool::new(false),
-            cluster_version: AtomicU32::new(PROTOCOL_VERSION),
+            cluster_version: AtomicU32::new(MIN_CLUSTER_VERSION),
             snapshot_rate: Mutex::new(Bucket::new(snapshot_rate, Duration::ZERO)),
         };
         Self { inner: Arc::new(inner) }
@@ -111,7 +112,7 @@ impl PeerClient {
 
     /// Sets the `host:port` of `node`. If it changes, the old connections are closed.
     pub fn set_address(&self, node: NodeNumber, address: String) {
-        let mut book = self.inner.book();
+        let mut book = self.inner.book.lock();
         if book.get(&node).is_some_and(|entry| entry.path.address == address) {
             return;
         }
@@ -138,7 +139,7 @@ impl PeerClient {
 
     /// Requires `version` of all peers from now on. Open streams were admitted under a lower version, so they are closed.
     pub fn raise_cluster_version(&self, version: u32) {
-        let mut book = self.inner.book();
+        let mut book = self.inner.book.lock();
         if self.inner.cluster_version.fetch_max(version, SeqCst) >= version {
             return;
         }
@@ -148,29 +149,13 @@ impl PeerClient {
         }
     }
 
-    /// Sends a control request that was introduced in cluster version `since`.
-    ///
-    /// # Errors
-    /// As [`Transport::call`]. An older peer refuses it without reading it; see [`super::VersionMismatch`].
-    pub fn call_since(
-        &self,
-        since: u32,
-        to: NodeNumber,
-        request: Bytes,
-        deadline: Duration,
-    ) -> Pending<Result<Bytes, PeerError>> {
-        let inner = Arc::clone(&self.inner);
-        Box::pin(async move { inner.call(since, to, Lane::Control, request, deadline).await })
-    }
-
-    /// As [`Self::call_since`], but to whichever node of this cluster listens at `address`, over a connection of its own.
+    /// Sends a control request to whichever node of this cluster listens at `address`, over a connection of its own.
     /// Returns that node's number, which its certificate confirms, and its response. The node may have been removed.
     ///
     /// # Errors
-    /// As [`Transport::call`], with 0 as the node. Nodes that do not support cluster version 3 refuse the request.
+    /// As [`Transport::call`], with 0 as the node.
     pub async fn call_address(
         &self,
-        since: u32,
         address: &str,
         request: Bytes,
         deadline: Duration,
@@ -184,7 +169,7 @@ impl PeerClient {
                 Link::connect(&path, &Route::Direct, Member { node: ANY_NODE, ..*local }, security, runtime)
                     .await;
             let link = link.map_err(|error| unreachable(ANY_NODE, &error))?;
-            let version = since.max(self.cluster_version());
+            let version = self.cluster_version();
             let hello = Hello { version, ..Hello::new(*local, ANY_NODE, hello::LaneKind::Control) };
             let request = Request::from_parts(hello.metadata(), tonic::Extensions::new(), frame);
             let response = stub(link.clone()).call(request).await;
@@ -204,22 +189,19 @@ impl PeerClient {
 
     /// Removes the address of `node` and closes its connections.
     pub fn forget(&self, node: NodeNumber) {
-        if let Some(entry) = self.inner.book().remove(&node) {
+        if let Some(entry) = self.inner.book.lock().remove(&node) {
             entry.close();
             self.inner.book_changed.notify_one();
         }
     }
 
     /// Limits snapshots and all callers of [`Self::pace`] to so many bytes per second together.
-    #[doc(hidden)]
     pub fn cap_transfers(&self, rate: u64) {
-        *self.inner.snapshot_rate.lock().unwrap_or_else(PoisonError::into_inner) =
-            Bucket::new(rate, self.inner.created.elapsed());
+        *self.inner.snapshot_rate.lock() = Bucket::new(rate, self.inner.created.elapsed());
         self.inner.is_capped.store(true, SeqCst);
     }
 
     /// Waits until a bulk transfer may send `bytes`.
-    #[doc(hidden)]
     pub async fn pace(&self, bytes: usize) {
         if self.inner.is_capped.load(SeqCst) {
             let mut charge = self.inner.charge();
@@ -229,17 +211,15 @@ impl PeerClient {
     }
 
     /// The round trip to the farthest peer.
-    #[doc(hidden)]
     pub fn longest_round_trip(&self) -> Duration {
         self.max_over_paths(Path::round_trip)
     }
 
     pub(super) fn max_over_paths(&self, time: impl Fn(&Path) -> Duration) -> Duration {
-        self.inner.book().values().map(|entry| time(&entry.path)).max().unwrap_or_default()
+        self.inner.book.lock().values().map(|entry| time(&entry.path)).max().unwrap_or_default()
     }
 
     /// A channel to the API of a peer, which takes the same route as the lanes. `None` if its address is unknown or malformed.
-    #[doc(hidden)]
     pub fn api_channel(&self, node: NodeNumber) -> Option<tonic::transport::Channel> {
         let (peers, first) = (self.clone(), self.path(node)?);
         let path = Arc::new(move || peers.path(node).unwrap_or_else(|| first.clone()));
@@ -252,11 +232,11 @@ impl PeerClient {
     }
 
     pub(super) fn path(&self, node: NodeNumber) -> Option<Arc<Path>> {
-        self.inner.book().get(&node).map(|entry| entry.path.clone())
+        self.inner.book.lock().get(&node).map(|entry| entry.path.clone())
     }
 
     pub(super) fn entries(&self) -> Vec<Entry> {
-        self.inner.book().values().cloned().collect()
+        self.inner.book.lock().values().cloned().collect()
     }
 
     /// Waits for a change of the entries.
@@ -274,11 +254,7 @@ impl Transport for PeerClient {
         deadline: Duration,
     ) -> Pending<Result<Bytes, PeerError>> {
         let inner = Arc::clone(&self.inner);
-        Box::pin(async move { inner.call(PROTOCOL_VERSION, to, lane, request, deadline).await })
-    }
-
-    fn cluster_version(&self) -> u32 {
-        Self::cluster_version(self)
+        Box::pin(async move { inner.call(to, lane, request, deadline).await })
     }
 
     fn round_trip(&self, node: NodeNumber) -> Duration {
@@ -307,7 +283,6 @@ impl Transport for PeerClient {
 impl Inner {
     async fn call(
         &self,
-        since: u32,
         to: NodeNumber,
         lane: Lane,
         request: Bytes,
@@ -318,7 +293,7 @@ impl Inner {
             Lane::Control => &entry.control,
             Lane::Snapshot => &entry.snapshot,
         })?;
-        let version = since.max(self.cluster_version.load(SeqCst));
+        let version = self.cluster_version.load(SeqCst);
         if lane == Lane::Control {
             return line.call(version, request, deadline).await;
         }
@@ -357,11 +332,7 @@ impl Inner {
         which: impl Fn(&Entry) -> &Arc<LaneConnection>,
     ) -> Result<Arc<LaneConnection>, PeerError> {
         let unknown = || PeerError::Unreachable { node: to, detail: "its address is not known".to_owned() };
-        self.book().get(&to).map(|entry| Arc::clone(which(entry))).ok_or_else(unknown)
-    }
-
-    fn book(&self) -> MutexGuard<'_, HashMap<NodeNumber, Entry>> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock().get(&to).map(|entry| Arc::clone(which(entry))).ok_or_else(unknown)
     }
 }
 
@@ -375,7 +346,7 @@ struct Charge<'a> {
 impl Charge<'_> {
     fn take(&mut self, bytes: usize) -> Duration {
         self.bytes = bytes;
-        self.rate.lock().unwrap_or_else(PoisonError::into_inner).take(self.created.elapsed(), bytes)
+        self.rate.lock().take(self.created.elapsed(), bytes)
     }
 
     fn spent(&mut self) {
@@ -386,7 +357,7 @@ impl Charge<'_> {
 impl Drop for Charge<'_> {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            let mut rate = self.rate.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut rate = self.rate.lock();
             rate.refund(self.created.elapsed(), self.bytes);
         }
     }

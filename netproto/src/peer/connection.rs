@@ -3,13 +3,14 @@
 use std::{
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, mpsc, watch},
@@ -191,7 +192,7 @@ impl LaneConnection {
         let mut attempted = false;
         loop {
             let mut attempt = {
-                let mut inner = self.inner();
+                let mut inner = self.inner.lock();
                 let now = self.now();
                 if let State::Up(link) = &inner.state
                     && link.is_closed()
@@ -235,7 +236,7 @@ impl LaneConnection {
     async fn attempt(self: Arc<Self>, done: watch::Sender<()>) {
         let route = self.route.clone().unwrap_or_else(|| self.path.route());
         let result = Link::connect(&self.path, &route, self.to, &self.security, &self.runtime).await;
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         match (&inner.state, result) {
             (State::Closed, Ok(link)) => link.close(),
             (State::Closed, Err(_)) => {}
@@ -252,12 +253,12 @@ impl LaneConnection {
 
     /// Resets the backoff after a response.
     fn answered(&self) {
-        self.inner().backoff.succeeded();
+        self.inner.lock().backoff.succeeded();
     }
 
     /// Has the next call open another connection at once. The present one ends with its last call or stream.
     pub(super) fn release(&self) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.backoff.succeeded();
         if matches!(inner.state, State::Up(_)) {
             inner.state = State::Idle;
@@ -272,7 +273,7 @@ impl LaneConnection {
 
     /// Closes the connection permanently.
     pub(super) fn close(&self) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if let State::Up(link) = std::mem::replace(&mut inner.state, State::Closed) {
             link.close();
         }
@@ -280,10 +281,6 @@ impl LaneConnection {
 
     fn now(&self) -> Duration {
         self.created.elapsed()
-    }
-
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,7 @@
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::NodeNumber;
-use super::bounds::{MAX_CLUSTER_VERSION, PROTOCOL_VERSION};
+use super::bounds::{MAX_CLUSTER_VERSION, MIN_CLUSTER_VERSION};
 use super::version::check_receiver;
 
 const VERSION: &str = "dolomedes-version";
@@ -60,7 +60,7 @@ pub(super) struct Hello {
 impl Hello {
     pub(super) fn new(local: Member, to: NodeNumber, line: LaneKind) -> Self {
         Self {
-            version: PROTOCOL_VERSION,
+            version: MIN_CLUSTER_VERSION,
             max_version: MAX_CLUSTER_VERSION,
             cluster: local.cluster,
             from: local.node,

@@ -6,17 +6,17 @@ mod uplink;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-#[doc(hidden)]
 pub use self::uplink::Uplink;
 use super::{Handler, Lane, NodeNumber, PeerError, PeerStream, Pending, STREAM_DEPTH, Transport};
 use crate::deadline::{extend, sending_time};
@@ -67,7 +67,7 @@ impl Net {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
@@ -119,7 +119,6 @@ impl Net {
     }
 
     /// Gives a node a link of its own, in addition to that latency. Its rate applies to each call and stream.
-    #[doc(hidden)]
     pub fn set_uplink(&self, node: u64, uplink: Uplink) {
         self.lock().uplinks.insert(node, uplink);
     }
@@ -133,7 +132,7 @@ impl Net {
         let mut at = Instant::now();
         for (node, free_at) in ends.into_iter().zip(free_at) {
             if let Some(uplink) = self.lock().uplinks.get(&node) {
-                let chance = self.dice.lock().unwrap_or_else(PoisonError::into_inner).f64();
+                let chance = self.dice.lock().f64();
                 at = uplink.arrival(free_at, at, bytes, chance);
             }
         }
@@ -210,8 +209,7 @@ impl Net {
 
     fn passes(&self, from: u64, to: u64) -> bool {
         let state = self.lock();
-        let lost = state.lost > 0
-            && self.dice.lock().unwrap_or_else(PoisonError::into_inner).u32(0..1000) < state.lost;
+        let lost = state.lost > 0 && self.dice.lock().u32(0..1000) < state.lost;
         !lost && !state.cut.contains(&(from, to))
     }
 
@@ -300,10 +298,6 @@ impl fmt::Debug for NodeTransport {
 }
 
 impl Transport for NodeTransport {
-    fn cluster_version(&self) -> u32 {
-        super::MAX_CLUSTER_VERSION
-    }
-
     fn call(
         &self,
         to: NodeNumber,

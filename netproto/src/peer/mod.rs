@@ -13,7 +13,6 @@ mod hello;
 pub mod identity;
 pub(crate) mod link;
 pub mod memory;
-#[doc(hidden)]
 pub mod monitor;
 pub(crate) mod path;
 pub(crate) mod pinned;
@@ -38,17 +37,15 @@ mod wire {
 use std::{fmt, future::Future, pin::Pin, time::Duration};
 
 pub use admission::{Gate, Membership, PeerConnection};
-pub use bounds::{MAX_CLUSTER_VERSION, MAX_FRAME, PROTOCOL_VERSION};
+pub use bounds::{MAX_CLUSTER_VERSION, MAX_FRAME, MIN_CLUSTER_VERSION};
 use bytes::Bytes;
 pub use client::{PeerClient, SNAPSHOT_RATE};
 pub use hello::Member;
 pub use security::{MutualTls, Security, SecurityError};
-pub use server::{serve, serve_apart};
+pub use server::serve;
 pub use service::{PeerEndpoint, PeerService, ResponseStream, service};
 use tokio::sync::mpsc;
 pub use version::VersionMismatch;
-
-pub use crate::compat::peer::*;
 
 /// A node's number, which is never reused.
 pub type NodeNumber = u64;
@@ -130,11 +127,6 @@ pub trait Transport: Send + Sync + fmt::Debug + 'static {
         deadline: Duration,
     ) -> Pending<Result<Bytes, PeerError>> {
         self.call(to, Lane::Control, request, deadline)
-    }
-
-    /// A cluster version that all peers support.
-    fn cluster_version(&self) -> u32 {
-        PROTOCOL_VERSION
     }
 
     /// The measured round trip to a node, or zero.

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    NodeNumber, PeerClient, PeerStream, VersionMismatch,
+    MIN_CLUSTER_VERSION, NodeNumber, PeerClient, PeerStream,
     client::Entry,
     connection::LaneConnection,
     path::{Path, Route},
@@ -31,12 +31,10 @@ use super::{
 };
 use crate::backoff::Backoff;
 
-/// The cluster version that introduced probes and tunnels. An older node refuses them unread.
-pub const SINCE: u32 = 5;
 /// The first byte of their payloads.
 pub(super) const TAG: u8 = 0xD1;
 const PROBE: &[u8] = &[TAG];
-/// A probe through a tunnel that the sender does not use yet. Older nodes ignore the second byte.
+/// A probe through a tunnel that the sender does not use yet.
 const TRIAL: &[u8] = &[TAG, 1];
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The interval while a route or a round trip is changing.
@@ -188,7 +186,7 @@ impl PathMonitor {
 
     /// Whether this is a worker to which no peer has found a route yet.
     pub fn awaits_route(&self) -> bool {
-        self.is_worker && !self.was_reached.load(Relaxed) && self.peers.cluster_version() >= SINCE
+        self.is_worker && !self.was_reached.load(Relaxed)
     }
 
     /// Probes each member until the future is dropped.
@@ -361,12 +359,8 @@ async fn works(peer: &Entry, route: Route) -> bool {
 async fn probe(lane: &Arc<LaneConnection>, request: &'static [u8]) -> Option<(ProbeReply, Duration)> {
     lane.link().await.ok()?;
     let sent = Instant::now();
-    let reply = match lane.call(SINCE, Bytes::from_static(request), PROBE_TIMEOUT).await {
-        Ok(reply) => ProbeReply::decode(reply).ok()?,
-        Err(error) if VersionMismatch::of(&error).is_some() => ProbeReply::default(),
-        Err(_) => return None,
-    };
-    Some((reply, sent.elapsed()))
+    let reply = lane.call(MIN_CLUSTER_VERSION, Bytes::from_static(request), PROBE_TIMEOUT).await.ok()?;
+    Some((ProbeReply::decode(reply).ok()?, sent.elapsed()))
 }
 
 /// The address at which this machine reaches a server that is bound to `listen`.

@@ -68,31 +68,13 @@ const MAX_HEADERS: u32 = 16 << 10;
 /// Serves `routes` on `listener` until `shutdown`, then gives requests three seconds to finish. Dropping the future
 /// closes all connections at once.
 ///
+/// The runtime that polls the future accepts connections and serves peers. Any other connection moves to the runtime
+/// `clients` with its first request, so a peer never waits for a thread of that runtime.
+///
 /// # Errors
 /// [`io::ErrorKind::InvalidInput`] if `security` is [`Security::Insecure`] and `listener` can be reached from
 /// elsewhere.
-pub async fn serve(
-    listener: TcpListener,
-    routes: Routes,
-    security: Security,
-    shutdown: impl Future<Output = ()>,
-) -> io::Result<()> {
-    let stop = CancellationToken::new();
-    let mut serving = serve_apart(listener, routes, security, Handle::current(), stop.clone());
-    tokio::select! {
-        result = &mut serving => return result,
-        () = shutdown => stop.cancel(),
-    }
-    serving.await
-}
-
-/// As [`serve`], until `shutdown` is cancelled. The runtime that polls the future accepts connections and serves peers. Any other
-/// connection moves to the runtime `clients` with its first request, so a peer never waits for a thread of that runtime.
-///
-/// # Errors
-/// As [`serve`].
-#[doc(hidden)]
-pub fn serve_apart(
+pub fn serve(
     listener: TcpListener,
     routes: Routes,
     security: Security,

@@ -14,9 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     NodeNumber, PeerClient, PeerError, PeerStream, Pending,
+    bounds::MIN_CLUSTER_VERSION,
     connection::LaneConnection,
     link::CONNECT_DEADLINE,
-    monitor::{SINCE, TAG},
+    monitor::TAG,
     path::{Path, Route, Stream},
 };
 
@@ -37,7 +38,8 @@ pub(super) fn open_relayed(
     to: NodeNumber,
 ) -> Pending<Result<PeerStream, PeerError>> {
     Box::pin(async move {
-        let mut tunnel = relay.open(SINCE, [RELAYED, &to.to_be_bytes()].concat().into()).await?;
+        let mut tunnel =
+            relay.open(MIN_CLUSTER_VERSION, [RELAYED, &to.to_be_bytes()].concat().into()).await?;
         // The relay confirms with an empty frame.
         let refused =
             PeerError::Unreachable { node: to, detail: "the relay cannot connect to it".to_owned() };
@@ -60,7 +62,7 @@ pub(super) async fn keep_offering(lane: Arc<LaneConnection>, own_port: Arc<Path>
 
 /// Returns when the peer has begun to use the tunnel.
 async fn offer(lane: &Arc<LaneConnection>, own_port: &Path) -> Option<()> {
-    let mut tunnel = lane.open(SINCE, Bytes::from_static(REVERSE)).await.ok()?;
+    let mut tunnel = lane.open(MIN_CLUSTER_VERSION, Bytes::from_static(REVERSE)).await.ok()?;
     let first = tunnel.frames.recv().await?.ok()?;
     let mut local = own_port.handshake(CONNECT_DEADLINE, own_port.open(&Route::Direct)).await.ok()?;
     local.write_all(&first).await.ok()?;

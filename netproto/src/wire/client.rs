@@ -5,12 +5,13 @@ use std::{
     collections::HashMap,
     future::Future,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Response, Status, service::interceptor::InterceptedService, transport::Channel};
 
@@ -92,7 +93,7 @@ pub enum ClientError {
     #[error("{0}")]
     Distrusted(String),
     /// The cluster rejected the request.
-    #[error("{}", .0.message())]
+    #[error("{}", refusal(.0))]
     Refused(Status),
     /// The outcome of a claim is unknown. A plain retry would leave any granted messages leased until they expire. Call
     /// [`Client::attach`], which releases all of the consumer's leases.
@@ -110,19 +111,19 @@ pub enum ClientError {
     },
 }
 
+/// A node gives no reason when it does not know a call.
+fn refusal(status: &Status) -> &str {
+    if status.code() == Code::Unimplemented && status.message().is_empty() {
+        return "the cluster runs an older release, which does not have this call; upgrade all its nodes";
+    }
+    status.message()
+}
+
 /// A cluster client with failover and idempotent retries. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
 }
-
-// Released auto traits, which the TLS credentials would remove. A panic cannot leave those half replaced.
-impl std::panic::UnwindSafe for Client {}
-impl std::panic::RefUnwindSafe for Client {}
-const _: () = {
-    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
-    is_unwind_safe::<(super::Session, super::Lock)>();
-};
 
 #[derive(Debug)]
 struct Shared {
@@ -179,7 +180,6 @@ impl Client {
     }
 
     /// As [`Self::with_members`] for a read, which need not wait for a member that has frozen.
-    #[doc(hidden)]
     pub async fn read<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, Status>>,
@@ -188,7 +188,6 @@ impl Client {
     }
 
     /// The timeout for calls that may take `local` on a local network.
-    #[doc(hidden)]
     pub fn extend(&self, local: Duration) -> Duration {
         let longest = self.shared.members.all().iter().map(|member| member.path.round_trip()).max();
         deadline::extend(local, longest.unwrap_or_default())
@@ -226,7 +225,7 @@ impl Client {
 
     /// The last known leader of the group of `queue`.
     fn leader_of(&self, queue: &str) -> Arc<AtomicUsize> {
-        let mut leaders = self.shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaders = self.shared.leaders.lock();
         if let Some(leader) = leaders.get(queue) {
             return leader.clone();
         }

@@ -5,12 +5,13 @@ use std::{
     future::Future,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
@@ -140,7 +141,7 @@ impl tower::Service<Uri> for Dialler {
         let Self { path, tls, timeout, late } = self.clone();
         let path = path();
         Box::pin(async move {
-            let noted = || late.lock().unwrap_or_else(PoisonError::into_inner);
+            let noted = || late.lock();
             let just_now = noted().is_some_and(|at| at.elapsed() < FAIL_FAST_WINDOW);
             if !just_now {
                 match connect(&path, tls, timeout).await {

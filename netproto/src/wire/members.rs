@@ -2,10 +2,11 @@
 //! survives the replacement of all original machines.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError, RwLock, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
+use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 
@@ -72,7 +73,7 @@ impl Members {
         if all.is_empty() {
             return Err(ClientError::Address(String::new()));
         }
-        *shared.all.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
+        *shared.all.write() = Arc::new(all);
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -81,7 +82,7 @@ impl Members {
     }
 
     pub(super) fn all(&self) -> Arc<Vec<Member>> {
-        self.shared.all.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.all.read().clone()
     }
 
     /// The index of a configured member. Discovered members may be unreachable from here.
@@ -96,7 +97,7 @@ impl Members {
 
     /// Whether a refresh is due, by age or after a failure.
     pub(super) fn is_due(&self, failed: bool) -> bool {
-        let mut asked = self.shared.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked = self.shared.asked.lock();
         let due = asked.elapsed() >= if failed { RETRY_INTERVAL } else { POLL_INTERVAL };
         if due {
             *asked = Instant::now();
@@ -136,7 +137,7 @@ impl Members {
             // Ignore malformed addresses.
             all.extend(known.or_else(|| self.shared.member(&address).ok()));
         }
-        *self.shared.all.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
+        *self.shared.all.write() = Arc::new(all);
     }
 }
 

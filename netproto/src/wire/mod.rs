@@ -32,8 +32,6 @@ pub use registry::{Watch, WatchBatch};
 pub use session::{Lock, Session};
 pub use token::{Token, TokenError, TokenKind};
 
-pub use crate::compat::wire::*;
-
 /// `dolomedes.v1`, as generated from the proto files.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
 pub mod v1 {

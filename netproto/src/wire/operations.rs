@@ -2,10 +2,11 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::v1::OperationId;
@@ -47,7 +48,7 @@ impl Operations {
     }
 
     pub(super) fn next(self: &Arc<Self>, queue: &str) -> Operation {
-        let mut ids = self.ids();
+        let mut ids = self.ids.lock();
         let place = ids.iter().position(|numbers| numbers.ended.len() < SPAN).unwrap_or_else(|| {
             if ids.len() < IDS {
                 ids.push(SequenceWindow { first: 1, ended: VecDeque::new(), known: HashMap::new() });
@@ -64,10 +65,6 @@ impl Operations {
         client[15] = client[15].wrapping_add(place as u8);
         let id = OperationId { client: client.to_vec().into(), sequence, opening };
         Operation { id, place, queue: queue.to_owned(), operations: self.clone() }
-    }
-
-    fn ids(&self) -> MutexGuard<'_, Vec<SequenceWindow>> {
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -88,7 +85,7 @@ impl Operation {
 
     /// Call this after a reply, which shows that the client is registered in the queue's group.
     pub fn answered(&self) {
-        let mut ids = self.operations.ids();
+        let mut ids = self.operations.ids.lock();
         let known = &mut ids[self.place].known;
         // Untracked queues only cause redundant registration.
         if let Some(answered) = known.get_mut(&self.queue) {
@@ -101,7 +98,7 @@ impl Operation {
 
 impl Drop for Operation {
     fn drop(&mut self) {
-        let mut ids = self.operations.ids();
+        let mut ids = self.operations.ids.lock();
         let numbers = &mut ids[self.place];
         let at = usize::try_from(self.id.sequence - numbers.first).unwrap_or(usize::MAX);
         if let Some(ended) = numbers.ended.get_mut(at) {

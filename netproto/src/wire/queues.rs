@@ -1,22 +1,20 @@
 //! Client calls for producing, consuming and managing queues.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tonic::{Code, Request, Status};
 
 use super::{
     Client, ClientError, may_have_happened,
     v1::{
         self, AttachReply, ClaimReply, CompleteReply, Completion, ConfigureQueueRequest, Consumer,
-        DeadLetter, DeadRequest, Lease, ListQueuesRequest, MessageId, PendingMessage, PendingRequest,
-        PurgeReply, PurgeRequest, PutReply, PutStatus, QueueDescription, QueueRules, QueueState,
-        RedriveRequest, RenewRequest, ReplayReply, ReplayRequest, SetQueueStateRequest,
+        DeadLetter, DeadRequest, Lease, MessageId, PendingMessage, PendingRequest, PurgeReply, PurgeRequest,
+        PutReply, PutStatus, QueueDescription, QueueRules, QueueState, RedriveRequest, RenewRequest,
+        ReplayReply, ReplayRequest, SetQueueStateRequest,
     },
 };
 
@@ -107,7 +105,7 @@ impl Client {
             match answer {
                 Err(status) if may_have_happened(&status) => {
                     let text = status.message().to_owned();
-                    *note.lock().unwrap_or_else(PoisonError::into_inner) = Some(text.clone());
+                    *note.lock() = Some(text.clone());
                     // This code prevents a retry.
                     Err(Status::failed_precondition(text))
                 }
@@ -115,7 +113,7 @@ impl Client {
             }
         });
         let answer = answer.await;
-        match lost.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        match lost.into_inner() {
             Some(text) if answer.is_err() => Err(ClientError::Unknown(text)),
             _ => answer,
         }
@@ -155,27 +153,13 @@ impl Client {
             let request = v1::ListQueuesPageRequest { cursor };
             let page = self
                 .queues(request, |mut client, request| async move { client.list_queues_page(request).await });
-            let page = match page.await {
-                Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
-                    return self.list_queues_unpaged().await;
-                }
-                page => page?,
-            };
+            let page = page.await?;
             queues.extend(page.queues);
             if page.next == 0 {
                 return Ok(queues);
             }
             cursor = page.next;
         }
-    }
-
-    /// For members that run the first release.
-    async fn list_queues_unpaged(&self) -> Result<Vec<QueueDescription>, ClientError> {
-        let request = ListQueuesRequest { group: 0 };
-        let reply = self
-            .queues(request, |mut client, request| async move { client.list_queues(request).await })
-            .await?;
-        Ok(reply.queues)
     }
 
     /// Replaces the rules of a queue.

@@ -3,10 +3,10 @@
 use std::{
     collections::HashMap,
     hash::{BuildHasher as _, RandomState},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use url::Url;
 
@@ -46,13 +46,9 @@ impl Activity {
         }))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns whether the page is waited for until [`Self::end`], which must follow in either case.
     pub(crate) fn begin(&self, request: &Request) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.repeats.len() >= MAX_DISTINCT {
             state.polls += 1;
             return false;
@@ -74,7 +70,7 @@ impl Activity {
     }
 
     pub(crate) fn end(&self, is_waited_for: bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if is_waited_for {
             (state.pending, state.last) = (state.pending.saturating_sub(1), Instant::now());
         } else {
@@ -83,42 +79,42 @@ impl Activity {
     }
 
     pub(crate) fn polls(&self) -> usize {
-        self.state().polls
+        self.0.lock().polls
     }
 
     /// Whether the page has repeated a request, as one does that asks until its result is ready.
     pub(crate) fn is_polling(&self) -> bool {
-        self.state().repeats.values().any(|count| *count > 1)
+        self.0.lock().repeats.values().any(|count| *count > 1)
     }
 
     /// After a navigation, scroll or click, the same request can bring something new.
     pub(crate) fn restart(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.repeats.clear();
         state.last = Instant::now();
     }
 
     /// `None` while a request is pending.
     pub(crate) fn idle_for(&self) -> Option<Duration> {
-        let state = self.state();
+        let state = self.0.lock();
         (state.pending == 0).then(|| state.last.elapsed())
     }
 
     pub(crate) fn navigate(&self, target: Url) {
-        self.state().navigation.get_or_insert(target);
+        self.0.lock().navigation.get_or_insert(target);
     }
 
     pub(crate) fn wants_to_leave(&self) -> bool {
-        self.state().navigation.is_some()
+        self.0.lock().navigation.is_some()
     }
 
     pub(crate) fn take_navigation(&self) -> Option<Url> {
-        self.state().navigation.take()
+        self.0.lock().navigation.take()
     }
 
     /// Each text is kept once. There are a few for each step, and a fixed set of others.
     pub(crate) fn note(&self, text: impl Into<String>) {
-        let (text, mut state) = (text.into(), self.state());
+        let (text, mut state) = (text.into(), self.0.lock());
         if !state.notes.contains(&text) {
             state.notes.push(text);
         }
@@ -127,15 +123,15 @@ impl Activity {
     /// A note on content that is probably missing.
     pub(crate) fn lose(&self, text: impl Into<String>) {
         self.note(text);
-        self.state().is_partial = true;
+        self.0.lock().is_partial = true;
     }
 
     pub(crate) fn is_partial(&self) -> bool {
-        self.state().is_partial
+        self.0.lock().is_partial
     }
 
     pub(crate) fn take_notes(&self) -> Vec<String> {
-        std::mem::take(&mut self.state().notes)
+        std::mem::take(&mut self.0.lock().notes)
     }
 }
 

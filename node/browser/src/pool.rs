@@ -5,12 +5,13 @@ use std::{
     fmt,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use anyhow::{Context as _, bail, ensure};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::{Error, Network, Page, Rendered, tab::Browser};
@@ -66,15 +67,7 @@ impl LastStart {
     }
 }
 
-impl Shared {
-    fn idle(&self) -> MutexGuard<'_, Vec<(Browser, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn last_start(&self) -> MutexGuard<'_, Option<LastStart>> {
-        self.last_start.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Shared {}
 
 impl Pool {
     /// `program` is searched on `PATH` unless it has a directory. By default, `size` follows from cores and memory.
@@ -132,11 +125,11 @@ impl Pool {
                 return Some(format!("{error:#}"));
             }
             let _first = self.0.first_start.lock().await;
-            if self.0.last_start().is_none() {
+            if self.0.last_start.lock().is_none() {
                 // Its result is in `last_start`.
                 let _ = self.check().await;
             }
-            let mut last_start = self.0.last_start();
+            let mut last_start = self.0.last_start.lock();
             let Some(LastStart::Failed { error, retry_at }) = &mut *last_start else { return None };
             if Instant::now() >= *retry_at {
                 *retry_at = Instant::now() + RETRY_DELAY;
@@ -167,7 +160,7 @@ impl Pool {
     /// Prefers a browser that has a tab for `context`.
     async fn take(&self, context: &str) -> Result<Browser, Error> {
         let found = {
-            let mut idle = self.0.idle();
+            let mut idle = self.0.idle.lock();
             idle.retain_mut(|(browser, _)| browser.is_alive());
             let same = idle.iter().rposition(|(browser, _)| browser.has_context(context));
             same.or((!idle.is_empty()).then_some(0)).map(|at| idle.remove(at).0)
@@ -183,7 +176,7 @@ impl Pool {
     /// Starts the first program that works. A name on `PATH` may be only a stub, such as Ubuntu's for its snap.
     async fn start(&self) -> Result<Browser, Error> {
         let mut programs = self.programs().map_err(|error| Error::Start(error.to_string()))?;
-        let choice = self.0.last_start().as_ref().and_then(|last| last.choice(Instant::now()));
+        let choice = self.0.last_start.lock().as_ref().and_then(|last| last.choice(Instant::now()));
         programs.sort_by_key(|program| Some(program) != choice.as_ref());
         let mut causes = Vec::new();
         for program in programs {
@@ -197,7 +190,7 @@ impl Pool {
             }
         }
         let error = Error::Start(causes.join(". "));
-        *self.0.last_start() =
+        *self.0.last_start.lock() =
             Some(LastStart::Failed { error: error.to_string(), retry_at: Instant::now() + RETRY_DELAY });
         Err(error)
     }
@@ -205,7 +198,7 @@ impl Pool {
     /// Remembers the program that has started. Says why the ones before it did not, unless it was in use already.
     fn choose(&self, program: PathBuf, causes: &[String]) {
         let now = Instant::now();
-        let mut last_start = self.0.last_start();
+        let mut last_start = self.0.last_start.lock();
         // Renewing the choice would keep a fallback for ever.
         if last_start.as_ref().and_then(|last| last.choice(now)).as_ref() == Some(&program) {
             return;
@@ -219,7 +212,7 @@ impl Pool {
     }
 
     fn put(&self, browser: Browser) {
-        self.0.idle().push((browser, Instant::now()));
+        self.0.idle.lock().push((browser, Instant::now()));
     }
 }
 
@@ -239,7 +232,7 @@ async fn close_idle(pool: Weak<Shared>) {
     loop {
         tokio::time::sleep(IDLE_TIMEOUT / 3).await;
         let Some(pool) = pool.upgrade() else { return };
-        pool.idle().retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
+        pool.idle.lock().retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
     }
 }
 
@@ -281,8 +274,9 @@ mod tests {
     #[test]
     fn a_start_ends_a_failure_but_does_not_prolong_a_choice() {
         let pool = Pool::new(None, Some(1));
-        let choice = |now| pool.0.last_start().as_ref().and_then(|last| last.choice(now));
-        *pool.0.last_start() = Some(LastStart::Failed { error: "killed".into(), retry_at: Instant::now() });
+        let choice = |now| pool.0.last_start.lock().as_ref().and_then(|last| last.choice(now));
+        *pool.0.last_start.lock() =
+            Some(LastStart::Failed { error: "killed".into(), retry_at: Instant::now() });
         pool.choose("chromium".into(), &[]);
         let after_first = Instant::now();
         assert_eq!(choice(after_first), Some("chromium".into()));

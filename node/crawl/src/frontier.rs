@@ -8,11 +8,11 @@ use dolomedes_netproto::backoff::Backoff;
 use dolomedes_raft::{
     cluster::{ClusterNode, META},
     command::{
-        Claimed, Command, Extension, QueueId, Reply,
+        Claimed, Command, QueueId, Reply,
         reconcile::{Survey, Surveyed},
-        repeat::{self, Repeat},
+        repeat::Repeat,
         shards::{Action, Query, owner, shard_name, slot_of, split_name},
-        shortfalls::{self, SetShortfall, Shortfall},
+        shortfalls::{SetShortfall, Shortfall},
     },
     group::{Group, SubmitError},
     machine::read::{QueueInfo, State},
@@ -264,31 +264,15 @@ impl Frontier {
         shared.node.recent_report(shared.group, query).await?.surveyed
     }
 
-    /// Whether every replica can keep the account of shortfalls.
-    pub(crate) fn has_account(&self) -> bool {
-        self.has_version(shortfalls::SINCE)
-    }
-
-    pub(crate) fn has_version(&self, since: u32) -> bool {
-        match self {
-            Self::Embedded(_) => true,
-            Self::Cluster(shared) => shared.node.cluster_version() >= since,
-        }
-    }
-
     /// This node's number in its cluster.
     pub(crate) fn node(&self) -> Option<u64> {
         let Self::Cluster(shared) = self else { return None };
         Some(shared.node.number())
     }
 
-    /// The number of pages that are visited again. `None` if the cluster is too old for that, or the frontier is closed.
+    /// The number of pages that are visited again. `None` if the frontier is closed.
     pub(crate) async fn repeat(&self, pages: Repeat) -> Option<u64> {
-        let command = Extension::Repeat(pages)
-            .to_command(repeat::SINCE)
-            .ok()
-            .filter(|_| self.has_version(repeat::SINCE))?;
-        let Ok(Reply::Redriven(count)) = self.submit(command).await else { return None };
+        let Ok(Reply::Redriven(count)) = self.submit(Command::Repeat(pages)).await else { return None };
         Some(count)
     }
 
@@ -301,13 +285,9 @@ impl Frontier {
         clear: bool,
     ) {
         let subject = xxh3_128(subject.as_bytes()).into();
-        let set = Extension::SetShortfall(SetShortfall { queue, subject, shortfall, clear });
-        if self.has_account()
-            && let Ok(command) = set.to_command(shortfalls::SINCE)
-        {
-            // It fails only if the frontier is closed, which ends the run.
-            let _ = self.submit(command).await;
-        }
+        let set = Command::SetShortfall(SetShortfall { queue, subject, shortfall, clear });
+        // It fails only if the frontier is closed, which ends the run.
+        let _ = self.submit(set).await;
     }
 
     /// The state and counters of the job's queue.
@@ -352,7 +332,6 @@ impl Frontier {
     }
 
     /// A checkpoint of the cluster, or of the embedded node.
-    #[doc(hidden)]
     pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
         match self {
             Self::Embedded(group) => {

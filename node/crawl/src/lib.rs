@@ -6,7 +6,6 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
-pub mod compat;
 pub mod config;
 pub mod crawl;
 mod credentials;
@@ -24,5 +23,4 @@ pub mod seeds;
 pub mod stages;
 pub mod status;
 
-#[doc(hidden)]
 pub use reconcile::history::rounds_checkpoint;

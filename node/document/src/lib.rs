@@ -5,7 +5,6 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 #[allow(deprecated, reason = "defines the deprecated items")]
-pub mod compat;
 pub mod outline;
 pub mod scan;
 pub mod sitemap;

@@ -3,11 +3,12 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, LazyLock, Mutex, mpsc},
+    sync::{Arc, LazyLock, mpsc},
     thread,
 };
 
 use dolomedes_rules::{EXTRACTION_THREAD, STACK_BYTES};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 type Task = Box<dyn FnOnce() + Send>;
@@ -17,7 +18,7 @@ static POOL: LazyLock<mpsc::Sender<Task>> = LazyLock::new(|| {
     let tasks = Arc::new(Mutex::new(tasks));
     for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
         let tasks = tasks.clone();
-        let next = move || tasks.lock().ok()?.recv().ok();
+        let next = move || tasks.lock().recv().ok();
         // A panic in a parser costs one page's items, which the caller reports.
         let work = || std::iter::from_fn(next).for_each(|task| _ = catch_unwind(AssertUnwindSafe(task)));
         if let Err(error) =

@@ -13,13 +13,11 @@ pub struct SecretPem(String);
 
 impl SecretPem {
     /// The text, with the key.
-    #[doc(hidden)]
     pub fn expose(&self) -> &str {
         &self.0
     }
 
     /// Replaces the text, for display.
-    #[doc(hidden)]
     pub fn redact(&mut self) {
         self.0 = redact::MASK.to_owned();
     }

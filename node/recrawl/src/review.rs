@@ -191,8 +191,8 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// For each queue, the pages whose links have changed, that are visited again, or that rest. `may_rest`: the cluster can skip them.
-    pub fn page_edits(&mut self, may_rest: bool) -> Vec<Vec<PageEdit>> {
+    /// For each queue, the pages whose links have changed, that are visited again, or that rest.
+    pub fn page_edits(&mut self) -> Vec<Vec<PageEdit>> {
         let census = &mut self.census;
         let mut edits = vec![Vec::new(); self.pass.shards.len()];
         let mut unsettled = 0;
@@ -207,7 +207,7 @@ impl<'a> Review<'a> {
             // A page is not dead before its second reading. As an unlinked one, it would get a third when it is back.
             let reach =
                 if repeat && page.is_dead && reach == Reach::Unlinked { page.stored_reach } else { reach };
-            let rests = if may_rest && !repeat { census.rests(page) } else { 0 };
+            let rests = if repeat { 0 } else { census.rests(page) };
             if repeat || reach != page.stored_reach || rests > 0 && (page.is_fresh || self.pass.accepts_gone)
             {
                 edits[usize::from(page.shard)].push(PageEdit {

@@ -1,7 +1,6 @@
 //! robots.txt (RFC 9309): parsing and matching ([`rules`]), and the cached verdict for each fetch outcome
 //! ([`verdict`]). No I/O and no clock. Meta robots directives are in `dolomedes_document::scan`.
 
-mod compat;
 #[cfg(test)]
 mod conformance;
 mod group;

@@ -90,19 +90,9 @@ pub struct RobotsVerdict {
 }
 
 impl RobotsVerdict {
-    /// Builds the verdict for a fetch result. `previous` is the last verdict, even if it has expired.
+    /// Builds the verdict for a fetch result. Relative sitemap URLs are resolved against `url`. `previous` is the last
+    /// verdict, even if it has expired.
     pub fn from_answer(
-        answer: RobotsAnswer<'_>,
-        policy: &RobotsPolicy,
-        previous: Option<&Self>,
-        now_ms: u64,
-    ) -> Self {
-        Self::from_answer_at(answer, None, policy, previous, now_ms)
-    }
-
-    /// As [`Self::from_answer`], and resolves relative sitemap URLs against `url`.
-    #[doc(hidden)]
-    pub fn from_answer_at(
         answer: RobotsAnswer<'_>,
         url: Option<&Url>,
         policy: &RobotsPolicy,
@@ -179,7 +169,6 @@ impl RobotsVerdict {
     }
 
     /// The line of the file that disallows the URL, in normal form.
-    #[doc(hidden)]
     pub fn disallowing_line(&self, url: &Url) -> Option<String> {
         self.rules.disallowed_by(url).map(|pattern| format!("Disallow: {pattern}"))
     }
@@ -204,13 +193,12 @@ impl RobotsVerdict {
         }
     }
 
-    #[doc(hidden)]
+    /// Makes the next request fetch robots.txt again.
     pub fn expire(&mut self) {
         self.expires_ms = 0;
     }
 
     /// Counts an unreachable file as having failed `attempts` times, because further attempts are not worth the wait.
-    #[doc(hidden)]
     pub fn give_up(&mut self, attempts: u32, now_ms: u64) {
         if self.kind == VerdictKind::Unreachable && self.failures < attempts {
             self.failures = attempts;
@@ -219,7 +207,6 @@ impl RobotsVerdict {
     }
 
     /// Removes the sitemaps, which are queued once and need not be replicated with the host state.
-    #[doc(hidden)]
     pub fn take_sitemaps(&mut self) -> Vec<Url> {
         self.rules.take_sitemaps()
     }
@@ -230,19 +217,17 @@ impl RobotsVerdict {
     }
 
     /// Approximate heap size of the rules, in bytes.
-    #[doc(hidden)]
     pub fn heap_bytes(&self) -> usize {
         self.rules.patterns().map(|(_, pattern)| pattern.len() + 64).sum::<usize>()
             + self.usage().heap_bytes()
     }
 
     /// The host state stores these rules after its other fields, where earlier releases do not look.
-    #[doc(hidden)]
     pub fn usage(&self) -> &UsageRules {
         &self.rules.usage
     }
 
-    #[doc(hidden)]
+    /// What the site allows its content to be used for.
     pub fn usage_mut(&mut self) -> &mut UsageRules {
         &mut self.rules.usage
     }
@@ -352,7 +337,7 @@ mod tests {
     }
 
     fn from_answer(answer: RobotsAnswer<'_>, previous: Option<&RobotsVerdict>, now: u64) -> RobotsVerdict {
-        RobotsVerdict::from_answer(answer, &policy(), previous, now)
+        RobotsVerdict::from_answer(answer, None, &policy(), previous, now)
     }
 
     fn page() -> Url {
@@ -388,7 +373,7 @@ mod tests {
             assert!(verdict.allows(&Url::parse("http://a.test/robots.txt").unwrap()));
         }
         let strict = RobotsPolicy { forbidden_disallows: true, ..policy() };
-        let verdict = RobotsVerdict::from_answer(response(403, ""), &strict, None, NOW);
+        let verdict = RobotsVerdict::from_answer(response(403, ""), None, &strict, None, NOW);
         assert_eq!((verdict.kind(), verdict.allows(&page())), (Forbidden, false));
     }
 

@@ -1,14 +1,11 @@
-//! Assembles the view of a job from the released calls: on a node for DescribeJob, and in a client whose node is too old for that.
+//! Assembles the view of a job for DescribeJob.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dolomedes_netproto::wire::{
-    Client, ClientError,
-    v1::{
-        self, jobs_client::JobsClient, monitor_client::MonitorClient, problems_client::ProblemsClient,
-        queues_client::QueuesClient, rounds_client::RoundsClient, shortfalls_client::ShortfallsClient,
-        times_client::TimesClient,
-    },
+use dolomedes_netproto::wire::v1::{
+    self, jobs_client::JobsClient, monitor_client::MonitorClient, problems_client::ProblemsClient,
+    queues_client::QueuesClient, rounds_client::RoundsClient, shortfalls_client::ShortfallsClient,
+    times_client::TimesClient,
 };
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,7 +19,7 @@ use tonic::{
 
 use crate::{
     call,
-    ext::{DescribeJobRequest, JobNode, JobView, job_views_client::JobViewsClient},
+    ext::{DescribeJobRequest, JobNode, JobView},
 };
 
 /// The metadata key with which JobOnNode says that a running job has nothing due.
@@ -42,11 +39,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The nodes to ask, each with the milliseconds for which it has been silent.
 type Silences = BTreeMap<u64, u64>;
 
-/// Whether a node has refused a read because it does not know the call. For an unknown call it asks for the admin role.
-pub fn is_unknown_call(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
-}
-
 /// Answers DescribeJob with a node's own `routes`.
 pub fn serve(
     routes: Routes,
@@ -54,20 +46,6 @@ pub fn serve(
     nodes: Silences,
 ) -> BoxFuture<'static, Result<JobView, Status>> {
     Box::pin(async move { assemble(routes, &request, &nodes).await })
-}
-
-/// Calls DescribeJob, on a cluster of any release.
-pub async fn fetch(client: &Client, request: &DescribeJobRequest) -> Result<JobView, ClientError> {
-    match client.with_members(|to| call!(to, JobViewsClient.describe_job(request.clone()))).await {
-        Err(ClientError::Refused(status)) if is_unknown_call(&status) => {}
-        view => return Ok(view?.into_inner()),
-    }
-
-    let mut nodes = Silences::new();
-    if request.with_all_nodes {
-        nodes.extend(client.status().await?.nodes.iter().map(|node| (node.id, node.silent_ms)));
-    }
-    client.with_members(|to| assemble(to, request, &nodes)).await
 }
 
 async fn assemble<T>(to: T, request: &DescribeJobRequest, nodes: &Silences) -> Result<JobView, Status>
@@ -118,7 +96,7 @@ where
     })
 }
 
-/// The reply to a call, which is repeated during an election, or else a warning. Neither if the node is too old to know.
+/// The reply to a call, which is repeated during an election, or else a warning.
 async fn detail<T, F: Future<Output = Result<Response<T>, Status>>>(
     subject: &str,
     is_wanted: bool,
@@ -135,7 +113,6 @@ async fn detail<T, F: Future<Output = Result<Response<T>, Status>>>(
     {
         let status = match reply {
             Ok(reply) => return (Some(reply.into_inner()), None),
-            Err(status) if is_unknown_call(&status) => return (None, None),
             Err(status) => status,
         };
         cause = status.message().to_owned();

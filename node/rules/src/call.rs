@@ -241,13 +241,11 @@ impl Asked {
 
 impl RuleSet {
     /// The functions that its rules call.
-    #[doc(hidden)]
     pub fn calls(&self) -> impl Iterator<Item = &Call> {
         self.rules.iter().filter_map(|rule| rule.call.as_ref())
     }
 
     /// Those for a page, each with the name of its rule.
-    #[doc(hidden)]
     pub fn calls_for(&self, page: &Page<'_>, request: &Request) -> Vec<(&str, &Call)> {
         let mut calls = Vec::new();
         for rule in &self.rules {
@@ -261,13 +259,11 @@ impl RuleSet {
     }
 
     /// Reads a further entry of `requests`, as JSON.
-    #[doc(hidden)]
     pub fn first_request(&self, json: &str) -> Result<Planned, String> {
         serde_json::from_str::<Asked>(json).map_err(|error| error.to_string())?.plan_start(&self.rules)
     }
 
     /// Fails if a request of the answer cannot be made.
-    #[doc(hidden)]
     pub fn check_answer(&self, call: &Call, answer: &Answer) -> Result<(), String> {
         for asked in &answer.requests {
             asked.plan(&self.rules, Some(&call.handler))?;

@@ -62,19 +62,16 @@ impl Page<'_> {
     }
 
     /// Whether rules or `--content` can read anything in its body.
-    #[doc(hidden)]
     pub fn has_text(&self) -> bool {
         self.format() != Format::Binary || matches!(self.file_kind(), Some(FileKind::Pdf | FileKind::Office))
     }
 
     /// Its body, decoded.
-    #[doc(hidden)]
     pub fn text(&self) -> String {
         Document::new(*self, &Storage::default()).decoded().text.to_string()
     }
 
     /// The same, unless it is a binary file.
-    #[doc(hidden)]
     pub fn decoded_text(&self) -> Option<String> {
         (self.format() != Format::Binary || self.is_script()).then(|| self.text())
     }

@@ -49,7 +49,6 @@ pub struct Profile {
 
 impl RuleSet {
     /// One for each rule, in file order.
-    #[doc(hidden)]
     pub fn profiles(&self) -> Vec<Profile> {
         let mut profiles = Vec::new();
         for rule in &self.rules {

@@ -34,7 +34,6 @@ pub enum FileKind {
 
 impl Page<'_> {
     /// `None` for text, and for binary files that are not documents.
-    #[doc(hidden)]
     pub fn file_kind(&self) -> Option<FileKind> {
         if self.body.trim_ascii_start().starts_with(b"%PDF-") {
             return Some(FileKind::Pdf);

@@ -90,13 +90,11 @@ pub struct Rendering {
 
 impl RuleSet {
     /// Whether a rule may need a browser.
-    #[doc(hidden)]
     pub fn renders(&self) -> bool {
         self.rules.iter().any(|rule| rule.rendering.mode > Some(RenderMode::Never))
     }
 
     /// What the rules of an HTML page ask for. The mode that renders most wins, and rules with the same steps share them.
-    #[doc(hidden)]
     pub fn rendering(&self, page: &Page<'_>, request: &Request) -> Rendering {
         let mut all = Rendering::default();
         for rule in self.rules.iter().filter(|rule| rule.rendering.mode.is_some()) {
@@ -114,7 +112,6 @@ impl RuleSet {
 
 impl Extraction {
     /// Without a browser, the routes of a URL are one page. It gets their highest priority.
-    #[doc(hidden)]
     pub fn drop_routes(&mut self) {
         let mut positions = HashMap::new();
         for Follow { mut url, priority } in std::mem::take(&mut self.follow) {
@@ -169,7 +166,6 @@ mod tests {
             crate::extract(&page, Some(&rules), None).items.iter().map(|it| json!(it.data)).collect();
         assert_eq!(values, [json!({"v": "</script><!--"}), json!({"v": 2})]);
         assert_eq!(rules.rendering(&page, &Request::default()).mode, Some(RenderMode::Always));
-        assert_eq!(RuleSet::parse(text).unwrap().cluster_version(), 3);
     }
 
     #[test]

@@ -34,8 +34,6 @@ pub struct RuleSet {
     pub(super) sitemaps: Option<bool>,
     /// Likely mistakes, each with its position.
     pub(super) warnings: Vec<String>,
-    /// The first that knows all of its syntax.
-    pub(super) cluster_version: u32,
     /// The response headers that any rule reads, in lower case.
     pub(super) headers: BTreeSet<String>,
     /// The parts of a JSON page that any rule can read.
@@ -75,21 +73,13 @@ impl RuleSet {
     }
 
     /// Likely mistakes, each with its line and column.
-    #[doc(hidden)]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
     /// The names of the response headers that its rules read.
-    #[doc(hidden)]
     pub fn headers(&self) -> &BTreeSet<String> {
         &self.headers
-    }
-
-    /// The cluster version that it needs.
-    #[doc(hidden)]
-    pub fn cluster_version(&self) -> u32 {
-        self.cluster_version
     }
 
     /// Whether the crawl follows only the links that the rules select.
@@ -98,7 +88,6 @@ impl RuleSet {
     }
 
     /// Whether `exclude` keeps the crawl from following a link.
-    #[doc(hidden)]
     pub fn excludes(&self, link: &str) -> bool {
         !self.excluded.urls.is_empty()
             && Url::parse_as_written(link).is_ok_and(|url| self.excluded.accepts_url(&url))
@@ -110,7 +99,6 @@ impl RuleSet {
     }
 
     /// The same for the response to a request.
-    #[doc(hidden)]
     pub fn applies_to(&self, page: &Page<'_>, request: &Request) -> bool {
         let format = page.format();
         self.rules.iter().any(|rule| rule.applies(page, format, request))
@@ -129,7 +117,6 @@ impl RuleSet {
     }
 
     /// Whether a rule may read the body of a response, whatever its type.
-    #[doc(hidden)]
     pub fn reads_any_body(&self, url: &Url, request: &Request) -> bool {
         self.rules
             .iter()
@@ -137,31 +124,26 @@ impl RuleSet {
     }
 
     /// Whether a request gives an item even if it fails.
-    #[doc(hidden)]
     pub fn keeps_failed(&self, url: &Url, request: &Request) -> bool {
         self.rules.iter().any(|rule| rule.keeps_failed_request(url, request))
     }
 
     /// Whether anything in it depends on the day.
-    #[doc(hidden)]
     pub fn uses_today(&self) -> bool {
         self.uses_today || self.start_uses_today
     }
 
     /// Whether a request names this rule, so that it runs only on such pages.
-    #[doc(hidden)]
     pub fn is_named(&self, name: &str) -> bool {
         self.rules.iter().any(|rule| rule.is_named && rule.name == name)
     }
 
     /// Whether a rule could run on the page that a plain link to `url` leads to.
-    #[doc(hidden)]
     pub fn wants(&self, url: &Url) -> bool {
         self.rules.iter().any(|rule| !rule.is_named && rule.filter.accepts_url(url))
     }
 
     /// Whether a rule with fields has singled out this request, by its name or by the URL.
-    #[doc(hidden)]
     pub fn expects_item(&self, url: &Url, request: &Request) -> bool {
         let is_specific =
             |rule: &&Rule| !rule.fields.is_empty() && (rule.is_named || !rule.filter.urls.is_empty());
@@ -172,40 +154,34 @@ impl RuleSet {
     }
 
     /// The rules that may run on the response to a request, each with whether it makes requests itself.
-    #[doc(hidden)]
     pub fn meant_for(&self, url: &Url, request: &Request) -> Vec<(&str, bool)> {
         let meant = self.rules.iter().filter(|rule| rule.is_meant(request) && rule.filter.accepts_url(url));
         meant.map(|rule| (rule.name.as_str(), rule.makes_requests())).collect()
     }
 
     /// Whether the sitemaps in robots.txt are read. Under `follow-only`, rules with links of their own must ask for them.
-    #[doc(hidden)]
     pub fn reads_sitemaps(&self, seed_is_front_page: bool) -> bool {
         let has_links = self.rules.iter().any(Rule::makes_requests);
         self.sitemaps.unwrap_or(!self.follow_only || seed_is_front_page && !has_links)
     }
 
     /// Whether `follow-only` may leave out those sitemaps although the file does not say so.
-    #[doc(hidden)]
     pub fn omits_sitemaps(&self) -> bool {
         self.follow_only && self.sitemaps.is_none()
     }
 
     /// Whether it has `start`.
-    #[doc(hidden)]
     pub fn has_start(&self) -> bool {
         !self.start.is_empty() || !self.requests.is_empty()
     }
 
     /// The requests of `start` on some day.
-    #[doc(hidden)]
     pub fn start(&self) -> impl Iterator<Item = Planned> {
         // Each was built once when the file was compiled.
         self.start_on(ANY_DAY).flatten()
     }
 
     /// The same on a given day.
-    #[doc(hidden)]
     pub fn start_on(&self, today: Option<NaiveDate>) -> impl Iterator<Item = Result<Planned, String>> {
         let built = self.start.iter().flat_map(move |start| {
             let (requests, error) = match start.requests(globals(today, &self.args), Start::budget()) {
@@ -218,14 +194,12 @@ impl RuleSet {
     }
 
     /// The values of the item's key, if its rule has one and none is missing.
-    #[doc(hidden)]
     pub fn key_of(&self, item: &Item) -> Option<Vec<String>> {
         let key = &self.rules.iter().find(|rule| rule.name == item.rule && !rule.key.is_empty())?.key;
         key.iter().map(|name| item.data.key_part(name)).collect()
     }
 
     /// The rule and the position of each field with `download`.
-    #[doc(hidden)]
     pub fn downloads(&self) -> impl Iterator<Item = (&str, usize)> {
         self.rules.iter().flat_map(|rule| {
             let fields = rule.written_fields().enumerate().filter(|(_, field)| field.download);

@@ -35,7 +35,7 @@ pub enum ValueType {
 }
 
 impl RuleSet {
-    #[doc(hidden)]
+    /// The types of the fields of each rule that gives items.
     pub fn item_types(&self) -> ItemTypes {
         let mut types = ItemTypes::new();
         for rule in

@@ -5,7 +5,6 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod archive;
-pub mod compat;
 pub mod part;
 pub mod record;
 pub mod replay;

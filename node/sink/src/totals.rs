@@ -29,7 +29,6 @@ impl Class {
         [Class::Ok, Class::ErrorStatus, Class::Redirect, Class::Failed, Class::Refused, Class::Sitemap];
 
     /// That of a record.
-    #[doc(hidden)]
     pub fn of(outcome: UrlOutcome, has_error: bool) -> Self {
         match outcome {
             UrlOutcome::Fetched if has_error => Self::ErrorStatus,

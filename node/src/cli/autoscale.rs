@@ -13,7 +13,7 @@ use dolomedes_server::scaling::{INTERVAL, Policy, Stabilizer};
 use serde_json::json;
 use tokio::process::Command;
 
-use super::{Exit, child::Supervised, outdated, scaling::PolicyArgs, signals::Signals, time::time, to::To};
+use super::{Exit, child::Supervised, scaling::PolicyArgs, signals::Signals, time::time, to::To};
 
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
@@ -52,7 +52,7 @@ pub(super) fn run(args: &AutoscaleArgs) -> anyhow::Result<Exit> {
 /// Returns only with an error that retrying cannot fix.
 async fn control(args: &AutoscaleArgs, policy: Policy) -> anyhow::Result<Exit> {
     let (client, clock) = (args.to.client()?, Clock::start());
-    let mut demand = client.demand().await.map_err(outdated::explain("autoscale"))?;
+    let mut demand = client.demand().await?;
     let (mut stabilizer, mut applied, mut pause) = (Stabilizer::new(policy), None, INTERVAL);
     let mut backoff = Backoff::new(INTERVAL * 2, MAX_BACKOFF);
     loop {

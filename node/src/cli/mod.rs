@@ -22,7 +22,6 @@ mod lock;
 mod mcp;
 mod node;
 mod optional;
-mod outdated;
 mod overview;
 mod paths;
 mod presets;

@@ -12,8 +12,8 @@ use dolomedes_crawl::config::signing::Signer;
 use dolomedes_netproto::peer;
 use dolomedes_options::{clock::Clock, location};
 use dolomedes_raft::{
-    cluster::{ClusterNode, ClusterOptions, SecretStore, VersionError, plan::PlanRules},
-    command::placement::{self, MAX_GROUPS},
+    cluster::{ClusterNode, ClusterOptions, SecretStore, plan::PlanRules},
+    command::placement::MAX_GROUPS,
     group::{GroupOptions, GroupTimeouts},
 };
 use dolomedes_server::{
@@ -147,11 +147,6 @@ fn transfer_rate(text: &str) -> Result<u64, String> {
 
 /// Records the node's zone, and says so if that has no effect yet.
 async fn register_zone(node: Arc<ClusterNode>, zone: String) {
-    if let Err(error @ VersionError::NotUpgraded { .. }) =
-        node.require_version(placement::SINCE, "--zone").await
-    {
-        tracing::warn!("{error}");
-    }
     let is_named = !zone.is_empty() && !node.paths().is_worker();
     match node.set_zone(zone).await {
         Ok(false) if is_named => {
@@ -268,13 +263,8 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
         http.attach(if args.without_tokens { backend.without_tokens(node.dir().path())? } else { backend });
     }
     let stopping = CancellationToken::new();
-    let serving = peer_runtime.spawn(peer::serve_apart(
-        listener,
-        routes,
-        security,
-        Handle::current(),
-        stopping.clone(),
-    ));
+    let serving =
+        peer_runtime.spawn(peer::serve(listener, routes, security, Handle::current(), stopping.clone()));
     dolomedes_telemetry::notice!(
         "node {} of cluster {:032x} is up, advertised at {advertise}",
         node.number(),

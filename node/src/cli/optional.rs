@@ -3,31 +3,18 @@
 use std::time::Duration;
 
 use dolomedes_netproto::wire::{Client, ClientError, Connection};
-use dolomedes_rpc::describe::is_unknown_call;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A call failed, and a warning has said so.
-pub(super) struct Failed;
-
-/// `None` if the node is too old to know. Any other failure is also a warning that names `subject`.
+/// `None` after a warning that names `subject`.
 pub(super) async fn fetch<T>(
     client: &Client,
     subject: &str,
     call: impl Future<Output = Result<T, ClientError>>,
 ) -> Option<T> {
-    try_fetch(client, subject, call).await.unwrap_or_default()
-}
-
-/// Like [`fetch`], but tells a failure from an old node.
-pub(super) async fn try_fetch<T>(
-    client: &Client,
-    subject: &str,
-    call: impl Future<Output = Result<T, ClientError>>,
-) -> Result<Option<T>, Failed> {
     let mut call = std::pin::pin!(call);
     let mut answer = timeout(TIMEOUT, &mut call).await;
     if answer.is_err() {
@@ -35,12 +22,11 @@ pub(super) async fn try_fetch<T>(
         answer = timeout(client.extend(Duration::ZERO), call).await;
     }
     match answer {
-        Ok(Ok(answer)) => return Ok(Some(answer)),
-        Ok(Err(ClientError::Refused(status))) if is_unknown_call(&status) => return Ok(None),
+        Ok(Ok(answer)) => return Some(answer),
         Ok(Err(error)) => eprintln!("warning: cannot check {subject}: {error}"),
         Err(_) => eprintln!("warning: cannot check {subject}: no answer"),
     }
-    Err(Failed)
+    None
 }
 
 /// Like [`fetch`] for a read, which starts at once. Only awaiting it can cause the warning.

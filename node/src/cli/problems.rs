@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 
 use super::optional;
 
-/// Empty if the node is too old to know, or after a warning.
+/// Empty after a warning.
 pub(super) fn fetch(client: &Client) -> impl Future<Output = v1::ProblemReport> {
     let call = |to| call!(to, ProblemsClient.list_problems(v1::ListProblemsRequest {}));
     optional::start(client, "the sinks and snapshots", call).map(Option::unwrap_or_default)

@@ -3,12 +3,12 @@
 use anyhow::{Context as _, anyhow, bail};
 use clap::Subcommand;
 use data_encoding::HEXLOWER;
-use dolomedes_netproto::wire::{Access, Client, ClientError, Token, TokenKind, v1};
+use dolomedes_netproto::wire::{Access, Token, TokenKind, v1};
 use dolomedes_server::api::Role;
 use serde_json::{Value, json};
 
 use super::{
-    Usage, outdated,
+    Usage,
     time::{span, time},
     to::To,
 };
@@ -74,7 +74,7 @@ pub(super) async fn execute(command: TokenCommand) -> anyhow::Result<String> {
             let mut tokens = client.list_tokens().await?;
             let old = match to.credentials()? {
                 Access::Insecure => Vec::new(),
-                _ => ca_status(&client).await?.unwrap_or_default().old_tokens,
+                _ => client.ca_status().await?.old_tokens,
             };
             let is_old = |token: &v1::TokenInfo| old.contains(&token.hash);
             tokens.sort_by_key(|token| std::cmp::Reverse(token.age_ms));
@@ -93,18 +93,10 @@ pub(super) async fn execute(command: TokenCommand) -> anyhow::Result<String> {
     }
 }
 
-/// The state of the cluster's CA, or `None` if its release cannot rotate it.
-async fn ca_status(client: &Client) -> Result<Option<v1::CaStatus>, ClientError> {
-    match client.ca_status().await {
-        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
-        answer => answer.map(Some),
-    }
-}
-
 /// Revokes the tokens that pin a former CA, unless the caller depends on one of them.
 async fn revoke_old(to: &To) -> anyhow::Result<String> {
     let client = to.client()?;
-    let status = client.ca_status().await.map_err(outdated::explain("--old-ca"))?;
+    let status = client.ca_status().await?;
     if status.phase() != dolomedes_netproto::wire::v1::CaPhase::Idle {
         bail!(
             "nothing is revoked, because the CA is still being rotated; finish that with `dolomedes cluster rotate-ca`"
@@ -140,13 +132,11 @@ async fn create(
         true => (TokenKind::Join, v1::TokenKind::Join, Some(ttl.unwrap_or(JOIN_TTL_MS))),
         false => (TokenKind::Access, v1::TokenKind::Access, ttl),
     };
-    let (pinned, client) = (to.ca()?, to.client()?);
-    let ca = match ca_status(&client).await? {
-        Some(status) => {
-            (*status.fingerprint).try_into().ok().context("the cluster sent an invalid CA fingerprint")?
-        }
-        None => pinned,
-    };
+    // Only a secure cluster has tokens.
+    to.ca()?;
+    let client = to.client()?;
+    let fingerprint = client.ca_status().await?.fingerprint;
+    let ca = (*fingerprint).try_into().ok().context("the cluster sent an invalid CA fingerprint")?;
     let token = Token::draw(kind, ca).context("cannot generate a random token")?;
     let request = v1::CreateTokenRequest {
         hash: token.hash().to_vec().into(),
@@ -157,9 +147,7 @@ async fn create(
     };
     match role {
         None | Some(Role::Admin) => client.create_token(request).await?,
-        Some(role) => {
-            client.create_role_token(request, role.to_wire()).await.map_err(outdated::explain("--role"))?
-        }
+        Some(role) => client.create_role_token(request, role.to_wire()).await?,
     }
     let lasts = ttl.map_or("until it is revoked".to_owned(), |ttl| format!("for {}", span(ttl)));
     let id = short(&token.hash());

@@ -11,7 +11,7 @@ use dolomedes_crawl::{
 use dolomedes_netproto::wire::v1::{self, explain_client::ExplainClient};
 use dolomedes_rpc::call;
 
-use super::{Exit, Usage, outdated, to::To};
+use super::{Exit, Usage, to::To};
 
 #[derive(Args)]
 pub(super) struct WhyArgs {
@@ -53,7 +53,7 @@ pub(super) fn run(WhyArgs { url, name, data_dir, out, json }: WhyArgs) -> anyhow
 pub(super) async fn run_for_job(JobWhyArgs { to, name, url, json }: JobWhyArgs) -> anyhow::Result<Exit> {
     let request = &v1::WhyRequest { name, url: resolve::seed(&url).map_err(Usage)?.into() };
     let call = |to| call!(to, ExplainClient.why(request.clone()));
-    let reply = to.client()?.with_members(call).await.map_err(outdated::explain("job why"))?;
+    let reply = to.client()?.with_members(call).await?;
     let answer = serde_json::from_str(&reply.get_ref().answer);
     print(&answer.context("cannot read the cluster's answer; use the release that the cluster runs")?, json)
 }

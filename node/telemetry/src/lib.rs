@@ -14,12 +14,13 @@ mod settings;
 pub mod traces;
 
 use std::{
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
+    sync::{OnceLock, mpsc},
     time::Duration,
 };
 
 use opentelemetry::{Key, KeyValue};
 use opentelemetry_sdk::{Resource, logs::SdkLoggerProvider};
+use parking_lot::{Mutex, MutexGuard};
 
 pub use self::{
     logs::{LogFormat, announce, logs_json},
@@ -124,5 +125,5 @@ fn resource() -> (Resource, String) {
 }
 
 fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -1,11 +1,7 @@
 //! The dashboard of a cluster node. It calls the node's own gRPC services in process with the browser's token, so
 //! authentication, roles and forwarding are those of any other client.
 
-use std::{
-    num::NonZeroUsize,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use dolomedes_crawl::status::activity::now_ms;
@@ -22,6 +18,7 @@ use dolomedes_rpc::{
 };
 use dolomedes_server::{api::Role, health::Monitor, jobs::PREFIX};
 use lru::LruCache;
+use parking_lot::Mutex;
 use tonic::{Status, service::Routes};
 
 use super::{
@@ -122,7 +119,7 @@ impl Backend for ClusterBackend {
 
         let mut nodes = Vec::new();
         let mut reports = Vec::new();
-        let mut cache = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.reports.lock();
         for node in view.nodes {
             nodes.push(JobNode { id: node.id, status: node.status, reporting: node.activity.is_some() });
             let cached = cache.get_or_insert_mut((name.to_owned(), node.id), Default::default);

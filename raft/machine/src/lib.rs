@@ -4,6 +4,5 @@
 
 pub mod codec;
 pub mod command;
-mod compat;
 pub mod machine;
 pub mod version;

@@ -107,9 +107,9 @@ impl AddressBook {
         }
     }
 
-    /// Adopts the members that the leader of group 0 lists. Its addresses are undated, so they replace dated ones only if
-    /// `overrides`. Returns whether the leader's dated entries are needed, because the list differed from the book.
-    pub(super) fn follow_leader(&mut self, members: BTreeMap<u64, String>, overrides: bool) -> bool {
+    /// Adopts the members that the leader of group 0 lists. Its addresses are undated, so they replace no dated
+    /// one. Returns whether the leader's dated entries are needed, because the list differed from the book.
+    pub(super) fn follow_leader(&mut self, members: BTreeMap<u64, String>) -> bool {
         self.retain(|node| members.contains_key(&node));
         let mut differed = false;
         for (node, address) in members {
@@ -118,7 +118,7 @@ impl AddressBook {
                 continue;
             }
             differed = true;
-            if overrides || self.entries.by_node.get(&node).is_none_or(|known| known.starts == 0) {
+            if self.entries.by_node.get(&node).is_none_or(|known| known.starts == 0) {
                 self.entries.by_node.insert(node, Entry::undated(address));
             }
         }
@@ -170,7 +170,7 @@ mod tests {
         let expected = list(&[(1, "a"), (2, "moved"), (5, "c")]);
         book.merge(5, report(&[(1, "wrong", 9), (2, "b", 4), (5, "copy", 4)], false), true);
         book.merge_records(entries(&[(1, "old", 3), (2, "b", 4), (5, "c", 4)], true), &[], true);
-        assert!(book.follow_leader(list(&[(1, "old"), (2, "b"), (5, "c")]), false));
+        assert!(book.follow_leader(list(&[(1, "old"), (2, "b"), (5, "c")])));
         assert_eq!(book.addresses(), expected);
 
         let mut restarted = AddressBook::new(1, Entry::undated("a".into()), &expected, book.entries.clone());
@@ -202,18 +202,11 @@ mod tests {
     #[test]
     fn a_stale_replica_keeps_newer_members() {
         let mut book = book();
-        book.follow_leader(list(&[(1, "a"), (2, "b"), (5, "c"), (9, "d")]), false);
+        book.follow_leader(list(&[(1, "a"), (2, "b"), (5, "c"), (9, "d")]));
         book.merge_records(entries(&[(1, "a", 3), (5, "c", 4)], true), &[], false);
         assert_eq!(book.addresses(), list(&[(1, "a"), (5, "c"), (9, "d")]));
         book.merge_records(entries(&[(1, "a", 3), (5, "c", 4)], true), &[9], false);
         assert_eq!(book.address(9), None);
-    }
-
-    #[test]
-    fn the_leader_of_a_mixed_cluster_is_followed() {
-        let mut book = book();
-        book.follow_leader(list(&[(1, "old"), (2, "moved")]), true);
-        assert_eq!(book.addresses(), list(&[(1, "a"), (2, "moved")]));
     }
 
     #[test]

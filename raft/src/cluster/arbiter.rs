@@ -17,13 +17,11 @@ pub(super) type Handler = Box<dyn Fn(u64, &[u8]) -> Option<Bytes> + Send + Sync>
 
 impl ClusterNode {
     /// Sets what answers while this node leads. Only the first call counts.
-    #[doc(hidden)]
     pub fn set_arbiter(&self, handler: Handler) {
         let _ = self.shared().arbiter.set(handler);
     }
 
-    /// Makes one attempt. After `None`, the request may or may not have arrived. Needs cluster version 4.
-    #[doc(hidden)]
+    /// Makes one attempt. After `None`, the request may or may not have arrived.
     pub async fn ask_arbiter(&self, request: Bytes) -> Option<Bytes> {
         let shared = self.shared();
         let leader = shared.leader(META)?;

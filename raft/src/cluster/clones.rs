@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 
 use super::{
     address_book::Entries,
-    discovery::SINCE,
     node_config::NodeConfig,
     wire::{self, NodeRequest, NodeResponse},
 };
@@ -26,8 +25,7 @@ pub(super) async fn check(peers: &PeerClient, own: u64, config: &NodeConfig) -> 
     let request = wire::encode_request(&NodeRequest::Addresses(Entries::default()));
     let mut addresses = BTreeSet::from_iter(config.members.get(&own).cloned());
     let members = config.members.iter().filter(|(node, _)| **node != own).take(MAX_ASKED);
-    let calls =
-        members.map(|(_, address)| peers.call_address(SINCE, address, request.clone(), MEMBER_TIMEOUT));
+    let calls = members.map(|(_, address)| peers.call_address(address, request.clone(), MEMBER_TIMEOUT));
     for (_, response) in join_all(calls).await.into_iter().flatten() {
         if let Ok(NodeResponse::Addresses(mut book)) = wire::decode_response(&response) {
             addresses.extend(book.by_node.remove(&own).map(|entry| entry.address));
@@ -35,7 +33,7 @@ pub(super) async fn check(peers: &PeerClient, own: u64, config: &NodeConfig) -> 
     }
     addresses.remove(&config.advertise);
     for address in addresses {
-        let answer = peers.call_address(SINCE, &address, request.clone(), ORIGINAL_TIMEOUT).await;
+        let answer = peers.call_address(&address, request.clone(), ORIGINAL_TIMEOUT).await;
         if matches!(answer, Err(PeerError::Refused { detail, .. }) if detail.contains(SAME_NUMBER)) {
             return Err(format!(
                 "node {own} is already running at {address}, and this data directory is an older copy of it; to add a node, \

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -50,7 +50,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         }
         let leads = shared.leader(META) == Some(shared.number);
         if led && !leads {
-            shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            shared.picture.lock().clear();
         }
         led = leads;
         if !leads {
@@ -80,9 +80,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
         shared.heartbeats.keep(&shared.directory.addresses());
         let groups = picture(&shared, &nodes).await;
         let states = states(&shared, &nodes, &groups);
-        *shared.picture.lock().unwrap_or_else(PoisonError::into_inner) = groups.clone();
+        *shared.picture.lock() = groups.clone();
         let own_outside = outside(&shared, shared.number);
-        *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = own_outside;
+        *shared.outside.lock() = own_outside;
         let Some(meta) = shared.meta() else { return };
         let Some(placement) = idle_keys::read(meta, |state| state.placement()).await else { continue };
         let far = shared.findings().far();
@@ -100,7 +100,6 @@ pub(super) async fn run(shared: Arc<Shared>) {
 
 impl ClusterNode {
     /// On the leader of group 0: what the controller does with these [groups](Self::group_states), nodes and settings.
-    #[doc(hidden)]
     pub fn plan(
         &self,
         groups: &BTreeMap<u32, GroupState>,
@@ -121,7 +120,7 @@ fn is_stable(nodes: &BTreeMap<u64, NodeState>, groups: &BTreeMap<u32, GroupState
 
 /// The groups that did not include `node` in the last round.
 pub(super) fn outside(shared: &Shared, node: u64) -> BTreeSet<u32> {
-    let picture = shared.picture.lock().unwrap_or_else(PoisonError::into_inner);
+    let picture = shared.picture.lock();
     let is_outside = |state: &GroupState| {
         state.leader.is_some() && !state.voters.contains(&node) && !state.learners.contains(&node)
     };
@@ -208,7 +207,7 @@ async fn picture(shared: &Arc<Shared>, nodes: &[NodeInfo]) -> BTreeMap<u32, Grou
             }
         }
     }
-    let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut leaders = shared.leaders.lock();
     leaders.clear();
     leaders.extend(groups.iter().filter_map(|(group, state)| Some((*group, state.leader?))));
     drop(leaders);

@@ -20,10 +20,7 @@ use super::{
     upgrade,
     view::View,
 };
-use crate::{
-    command::placement,
-    group::{Group, MAX_BARRIER_DURATION, WriteBarrier},
-};
+use crate::group::{Group, MAX_BARRIER_DURATION, WriteBarrier};
 
 /// Attempts at a cut. A leader change invalidates one.
 const TRIES: u32 = 10;
@@ -102,8 +99,8 @@ impl Sources {
 }
 
 impl ClusterNode {
-    /// Takes a cut, which delays writes for a few milliseconds. Below cluster version 3, this node must be a member of all
-    /// groups. Afterwards, [`cluster_version`](Self::cluster_version) is at least that of the data in the cut.
+    /// Takes a cut, which delays writes for a few milliseconds.
+    /// Afterwards, [`cluster_version`](Self::cluster_version) is at least that of the data in the cut.
     ///
     /// # Errors
     /// The reason for the failure. Retry later or on another node.
@@ -130,9 +127,7 @@ impl ClusterNode {
     pub async fn cut_replica(&self) -> std::result::Result<Cut, String> {
         let (shared, own) = (self.shared(), self.number());
         let mut views = BTreeMap::from([(own, View::open(shared, own).await?)]);
-        if self.cluster_version() >= placement::SINCE
-            && !shared.groups.values().all(|group| self.holds(group))
-        {
+        if !shared.groups.values().all(|group| self.holds(group)) {
             let others = self.members().into_keys().filter(|node| *node != own);
             let opening =
                 others.map(|node| async move { Some((node, View::open(shared, node).await.ok()?)) });
@@ -168,12 +163,6 @@ impl ClusterNode {
     /// The node to read a group from.
     fn source(&self, group: &Group) -> std::result::Result<u64, String> {
         let (number, own) = (group.number(), self.number());
-        if self.cluster_version() < placement::SINCE {
-            return self
-                .holds(group)
-                .then_some(own)
-                .ok_or_else(|| format!("node {own} is not a member of group {number}"));
-        }
         // A learner may be far behind.
         if self.holds(group) && group.metrics().voters.contains(&own) {
             return Ok(own);

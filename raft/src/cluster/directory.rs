@@ -7,7 +7,6 @@ use std::{
     collections::BTreeMap,
     io::ErrorKind,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -17,6 +16,7 @@ use dolomedes_storage::{
     codec::{DecodeError, Decoder, Encoder},
     file,
 };
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{sync::watch, time::Instant};
 
@@ -67,11 +67,11 @@ impl Directory {
 
     /// Records that this node leads group 0 or has reached its leader.
     pub(super) fn note_contact(&self) {
-        *self.contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.contact.lock() = Some(Instant::now());
     }
 
     pub(super) fn is_isolated(&self) -> bool {
-        let contact = *self.contact.lock().unwrap_or_else(PoisonError::into_inner);
+        let contact = *self.contact.lock();
         contact.is_none_or(|contact| {
             contact.elapsed() > deadline::extend(ISOLATION, self.peers.longest_round_trip())
         })

@@ -23,10 +23,8 @@ use super::{
     node::{META, Shared},
     wire::{self, NodeRequest, NodeResponse},
 };
+use dolomedes_netproto::peer::{Lane, Transport as _};
 
-/// The cluster version that introduced [`NodeRequest::Addresses`]. It is sent before the cluster reaches that version too,
-/// because an older node refuses it unread.
-pub(super) const SINCE: u32 = 3;
 /// Time between two rounds.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Calls started per round. With [`TIMEOUT`], this bounds the calls in flight.
@@ -89,7 +87,7 @@ fn missed_members(shared: &Shared, isolated: bool) -> Vec<String> {
 
 /// Exchanges address books with the member at `address`, and returns its number.
 async fn exchange_at(shared: &Shared, address: &str) -> Result<u64, String> {
-    let called = shared.peers.call_address(SINCE, address, request(shared), TIMEOUT).await;
+    let called = shared.peers.call_address(address, request(shared), TIMEOUT).await;
     let (node, response) = called.map_err(|error| match error {
         PeerError::Unreachable { detail, .. }
         | PeerError::Lost { detail, .. }
@@ -100,7 +98,7 @@ async fn exchange_at(shared: &Shared, address: &str) -> Result<u64, String> {
 
 /// Exchanges address books with a member whose address is known.
 pub(super) async fn exchange_with(shared: &Shared, node: u64) -> Result<(), String> {
-    let response = shared.peers.call_since(SINCE, node, request(shared), TIMEOUT).await;
+    let response = shared.peers.call(node, Lane::Control, request(shared), TIMEOUT).await;
     merge_response(shared, node, &response.map_err(|error| error.to_string())?)
 }
 

@@ -1,13 +1,10 @@
 //! Detects a stalled disk and gives up leadership while it lasts, since the node's connections would still look
 //! healthy. A sole voter keeps leading, and its clients wait.
 
-use std::{
-    mem,
-    sync::{Mutex, PoisonError, Weak},
-    time::Duration,
-};
+use std::{mem, sync::Weak, time::Duration};
 
 use dolomedes_storage::rocks::WriteStats;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::group::LeadershipSwitch;
@@ -45,8 +42,7 @@ pub(super) fn monitor(
     watching.spawn(move || {
         let mut disk = Disk::default();
         while let Some(work) = work.upgrade().filter(|_| !tell.is_closed()) {
-            let groups =
-                groups.upgrade().unwrap_or_default().lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let groups = groups.upgrade().unwrap_or_default().lock().clone();
             let hangs = disk.hangs(work.look()) && groups.iter().any(LeadershipSwitch::others_vote);
             drop(work);
             if tell.send_if_modified(|reported| mem::replace(reported, hangs) != hangs) {

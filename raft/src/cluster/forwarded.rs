@@ -7,11 +7,11 @@ use prost::Message as _;
 
 use crate::{
     codec::{
-        decode_config, decode_kind, decode_operations, decode_reply, decode_state, encode_config,
-        encode_kind, encode_operations, encode_reply, encode_state,
+        decode_config, decode_entry, decode_kind, decode_reply, decode_state, encode_commands, encode_config,
+        encode_kind, encode_reply, encode_state,
     },
     command::{
-        Claimed, Command, Consumer, Counters, Operation, Reply, TokenHash,
+        Claimed, Command, Consumer, Counters, Reply, TokenHash,
         placement::Placement,
         shards::{self, Query, Report},
     },
@@ -26,7 +26,7 @@ const MAX_QUEUES: usize = 4_096;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ForwardedRequest {
     /// Submits a command.
-    Submit(Box<Operation>),
+    Submit(Box<Command>),
     /// Lists the queues with this name prefix, sorted by name.
     Queues(String),
     /// Reads a queue's counters and spec.
@@ -39,9 +39,9 @@ pub(super) enum ForwardedRequest {
     WriteBarrier,
     /// Lifts a write barrier.
     LiftBarrier(WriteBarrier),
-    /// The value of a checkpoint. Needs cluster version 2.
+    /// The value of a checkpoint.
     Checkpoint(String),
-    /// The placement settings. Needs cluster version 3, like the following.
+    /// The placement settings.
     Placement,
     /// See [`Group::excluded_at`].
     ExcludedAt(u64),
@@ -49,10 +49,10 @@ pub(super) enum ForwardedRequest {
     Delivered(u64),
     /// See [`State::shard_report`].
     Shards(Query),
-    /// See [`State::outlooks`]. Needs cluster version 4.
+    /// See [`State::outlooks`].
     Outlooks(String),
-    /// See [`Group::submit_later`]. Needs cluster version 6, like the following.
-    SubmitLater(Box<Operation>),
+    /// See [`Group::submit_later`].
+    SubmitLater(Box<Command>),
     /// The version and value of a checkpoint.
     VersionedCheckpoint(String),
 }
@@ -98,14 +98,11 @@ impl ForwardedRequest {
             Self::Submit(command) | Self::SubmitLater(command) => {
                 // A former leader may be wrong, which costs its caller one more poll.
                 let leads = group.watch().borrow().leads;
-                if leads
-                    && let Operation::Plain(command) = &*command
-                    && let Some(claimed) = empty_claim(group, command).await
-                {
+                if leads && let Some(claimed) = empty_claim(group, &command).await {
                     return Ok(ForwardedResponse::Reply(Box::new(Reply::Claimed(claimed))));
                 }
                 return group
-                    .submit_operation(*command, can_wait)
+                    .submit_as(*command, can_wait)
                     .await
                     .map(|reply| ForwardedResponse::Reply(Box::new(reply)));
             }
@@ -200,7 +197,7 @@ pub(super) async fn empty_claim(group: &Group, command: &Command) -> Option<Clai
 pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
     match request {
         ForwardedRequest::Submit(command) => {
-            to.u8(1).bytes(&encode_operations(0, std::slice::from_ref(command)))
+            to.u8(1).bytes(&encode_commands(0, std::slice::from_ref(command)))
         }
         ForwardedRequest::Queues(prefix) => to.u8(2).str(prefix),
         ForwardedRequest::Queue(name) => to.u8(3).str(name),
@@ -215,7 +212,7 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
         ForwardedRequest::Shards(query) => to.u8(12).bytes(&query.encode_to_vec()),
         ForwardedRequest::Outlooks(prefix) => to.u8(13).str(prefix),
         ForwardedRequest::SubmitLater(command) => {
-            to.u8(14).bytes(&encode_operations(0, std::slice::from_ref(command)))
+            to.u8(14).bytes(&encode_commands(0, std::slice::from_ref(command)))
         }
         ForwardedRequest::VersionedCheckpoint(name) => to.u8(15).str(name),
     };
@@ -223,7 +220,7 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
 
 pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, DecodeError> {
     Ok(match from.u8()? {
-        1 => ForwardedRequest::Submit(operation(from)?),
+        1 => ForwardedRequest::Submit(take_command(from)?),
         2 => ForwardedRequest::Queues(from.str()?.to_owned()),
         3 => ForwardedRequest::Queue(from.str()?.to_owned()),
         4 => ForwardedRequest::Consumer(from.uint()?),
@@ -238,15 +235,15 @@ pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, Decode
             ForwardedRequest::Shards(Query::decode(from.bytes()?).map_err(|_| from.error("malformed query"))?)
         }
         13 => ForwardedRequest::Outlooks(from.str()?.to_owned()),
-        14 => ForwardedRequest::SubmitLater(operation(from)?),
+        14 => ForwardedRequest::SubmitLater(take_command(from)?),
         15 => ForwardedRequest::VersionedCheckpoint(from.str()?.to_owned()),
         _ => return Err(from.error("unknown forwarded request type")),
     })
 }
 
-fn operation(from: &mut Decoder<'_>) -> Result<Box<Operation>, DecodeError> {
-    let (_, commands) = decode_operations(Bytes::copy_from_slice(from.bytes()?))?;
-    match <[Operation; 1]>::try_from(commands) {
+fn take_command(from: &mut Decoder<'_>) -> Result<Box<Command>, DecodeError> {
+    let entry = decode_entry(Bytes::copy_from_slice(from.bytes()?))?;
+    match <[Command; 1]>::try_from(entry.commands) {
         Ok([command]) => Ok(Box::new(command)),
         Err(_) => Err(from.error("one command is expected")),
     }
@@ -479,8 +476,8 @@ mod tests {
             let held = WriteBarrier { term: worker, number: epoch, applied: upto };
             let command = Command::Recall { queue: upto, worker, from: RequeueFrom::default(), limit: 7 };
             for one in [
-                ForwardedRequest::Submit(Box::new(command.clone().into())),
-                ForwardedRequest::SubmitLater(Box::new(command.into())),
+                ForwardedRequest::Submit(Box::new(command.clone())),
+                ForwardedRequest::SubmitLater(Box::new(command)),
                 ForwardedRequest::Queues("job/".to_owned()),
                 ForwardedRequest::Queue("job/x".to_owned()),
                 ForwardedRequest::Consumer(worker),

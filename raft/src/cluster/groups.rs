@@ -6,11 +6,12 @@
 use std::{
     io::ErrorKind,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use dolomedes_storage::{Error, Result, directory::GROUPS_FILE, file};
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch};
 
 use super::{
@@ -19,7 +20,7 @@ use super::{
     placement, ticker,
 };
 use crate::{
-    command::placement::{Placement, SINCE},
+    command::placement::Placement,
     group::{Group, GroupError, GroupHandler, GroupStart, LeadershipSwitch},
     machine::limits::GROUPS,
 };
@@ -77,7 +78,7 @@ impl Groups {
         for (number, slot) in (0..=last).zip(&self.slots).skip(self.len()) {
             let group = Group::open((self.start)(number)).await?;
             self.handler.add(&group);
-            self.switches.lock().unwrap_or_else(PoisonError::into_inner).push(group.leadership_switch());
+            self.switches.lock().push(group.leadership_switch());
             slot.get_or_init(|| group);
             self.count.send_modify(|count| *count += 1);
         }
@@ -136,12 +137,9 @@ impl ClusterNode {
     ///
     /// # Errors
     /// If group 0 does not answer.
-    #[doc(hidden)]
     pub async fn update_groups(&self) -> std::result::Result<(), String> {
-        if self.cluster_version() >= SINCE {
-            let placement = placement::read(self.shared()).boxed().await.ok_or("group 0 has no leader")?;
-            follow(self.shared(), placement).await;
-        }
+        let placement = placement::read(self.shared()).boxed().await.ok_or("group 0 has no leader")?;
+        follow(self.shared(), placement).await;
         Ok(())
     }
 }

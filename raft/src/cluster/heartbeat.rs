@@ -4,11 +4,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use dolomedes_netproto::peer::{Lane, PeerClient, PeerError, Transport};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
     node_config::NodeConfig,
     rejection::Rejection,
     secret,
-    summary::{self, Summary},
+    summary::Summary,
     upgrade,
     wire::{self, NodeRequest, NodeResponse},
 };
@@ -54,27 +55,24 @@ impl Default for Heartbeats {
 
 impl Heartbeats {
     fn note(&self, node: u64) {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+        self.nodes.lock().insert(node, Instant::now());
     }
 
     /// Time since the last heartbeat from `node`. If this node leads group 0 in `term`, silence before that term does not
     /// count: the heartbeats went to another node.
     pub(super) fn silent(&self, node: u64, term: Option<u64>) -> Duration {
-        let mut leadership = self.leadership.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leadership = self.leadership.lock();
         if term > leadership.0 {
             *leadership = (term, Instant::now());
         }
         let since = leadership.1;
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         nodes.get(&node).copied().unwrap_or(since).max(since).elapsed()
     }
 
     /// Drops the entries of former members.
     pub(super) fn keep(&self, members: &BTreeMap<u64, String>) {
-        self.nodes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|node, _| members.contains_key(node));
+        self.nodes.lock().retain(|node, _| members.contains_key(node));
     }
 }
 
@@ -118,14 +116,14 @@ pub(super) async fn run(shared: Arc<Shared>) {
                 }
                 doubted = nodes.is_empty();
                 {
-                    let mut leaders = shared.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut leaders = shared.leaders.lock();
                     if doubted {
                         turn += 1;
                         // Follows only one hint, because two stale nodes may name each other.
                         hint = leader.filter(|leader| hinted.is_none() && *leader != shared.number);
                     } else {
                         *leaders = all;
-                        *shared.outside.lock().unwrap_or_else(PoisonError::into_inner) = outside;
+                        *shared.outside.lock() = outside;
                         shared.draining.store(draining, Relaxed);
                     }
                     match leader {
@@ -147,7 +145,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                     Rejection::TooOld(reason) => reason,
                     Rejection::Other(_) => {
                         tracing::debug!(%error, "node heartbeat failed");
-                        shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).remove(&META);
+                        shared.leaders.lock().remove(&META);
                         (turn, doubted) = (turn + 1, true);
                         continue;
                     }
@@ -162,9 +160,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
 /// Adopts the member list from the leader's reply.
 async fn follow_leader(shared: &Shared, leader: u64, members: BTreeMap<u64, String>) {
     shared.directory.note_contact();
-    // The leader of a mixed cluster may be unable to date its addresses.
-    let (mixed, mut differed) = (shared.peers.cluster_version() < discovery::SINCE, false);
-    shared.directory.update(|book| differed = book.follow_leader(members, mixed));
+    let mut differed = false;
+    shared.directory.update(|book| differed = book.follow_leader(members));
     if differed && let Err(reason) = discovery::exchange_with(shared, leader).await {
         tracing::debug!(reason, "cannot exchange addresses with the leader");
     }
@@ -313,8 +310,7 @@ pub(super) async fn answer(
             }
             let leader = shared.leader(META);
             let leads = leader == Some(shared.number);
-            let summary = (leads && crate::version::supported(&version) >= summary::SINCE)
-                .then(|| Summary::of(shared, from));
+            let summary = leads.then(|| Summary::of(shared, from));
             let nodes = if leads { shared.directory.addresses() } else { BTreeMap::new() };
             if leads && !nodes.contains_key(&from) {
                 return Err(format!("node {from} is not known to the cluster"));
@@ -322,11 +318,7 @@ pub(super) async fn answer(
             if leads && (nodes.get(&from) != Some(&address) || !shared.knows_incarnation(from, life)) {
                 register(shared, from, address, version, life).await?;
             }
-            let leaders = if leads {
-                shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).clone()
-            } else {
-                BTreeMap::new()
-            };
+            let leaders = if leads { shared.leaders.lock().clone() } else { BTreeMap::new() };
             let outside = if leads { controller::outside(shared, from) } else { BTreeSet::new() };
             let draining = leads && shared.is_to_drain(from);
             Ok(NodeResponse::Known { leader, nodes, leaders, outside, draining, summary })

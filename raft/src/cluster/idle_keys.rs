@@ -12,8 +12,6 @@ use crate::{
     machine::read::{QueueInfo, State},
 };
 
-/// The cluster version that introduced [`Command::ForgetKeys`].
-const SINCE: u32 = 2;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Keys per command. Other writes of the group wait while it is applied.
 const BATCH: usize = 512;
@@ -24,7 +22,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     loop {
         sleep(INTERVAL).await;
         for group in shared.groups.values() {
-            if shared.peers.cluster_version() < SINCE || !group.watch().borrow().leads {
+            if !group.watch().borrow().leads {
                 continue;
             }
             for queue in read(group, |state| state.queues()).await.unwrap_or_default() {

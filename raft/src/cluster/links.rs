@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -10,6 +9,7 @@ use dolomedes_netproto::{
     deadline,
     peer::{PeerClient, monitor::PathMonitor},
 };
+use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
 use super::{
@@ -21,7 +21,6 @@ use crate::command::DesiredState;
 /// How long a finding must hold before votes or leaderships move. Every link is probed again within this time.
 const SETTLE_TIME: Duration = Duration::from_secs(25);
 
-#[doc(hidden)]
 impl ClusterNode {
     /// The timeout for calls to other nodes that may take `local` on a local network.
     pub fn extend(&self, local: Duration) -> Duration {
@@ -45,7 +44,7 @@ impl Shared {
     }
 
     pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.findings.lock()
     }
 }
 

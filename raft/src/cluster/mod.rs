@@ -24,7 +24,6 @@ mod part;
 mod placement;
 pub mod plan;
 mod polls;
-#[doc(hidden)]
 pub mod rebuild;
 mod reclaim;
 mod rejection;
@@ -48,4 +47,3 @@ pub use self::{
     secret::SecretStore,
     upgrade::VersionError,
 };
-pub use crate::compat::cluster::*;

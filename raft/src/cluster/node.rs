@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -24,6 +24,7 @@ use dolomedes_storage::{
     watermark::Watermark,
 };
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::{
     runtime::{Builder, Runtime},
     sync::{Semaphore, watch},
@@ -299,7 +300,6 @@ impl ClusterNode {
     }
 
     /// The number of queue groups at the bootstrap. Names hash only to these.
-    #[doc(hidden)]
     pub fn initial_groups(&self) -> u32 {
         self.shared.config.groups
     }
@@ -333,7 +333,7 @@ impl ClusterNode {
 
     /// The group states from the controller's last round; empty unless this node leads group 0.
     pub fn group_states(&self) -> BTreeMap<u32, GroupState> {
-        self.shared.picture.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.picture.lock().clone()
     }
 
     /// The local view of the groups. It needs no leader, but is stale during a partition.
@@ -362,7 +362,6 @@ impl ClusterNode {
     }
 
     /// On the leader of group 0, makes a change of its own desired state count before the next heartbeat.
-    #[doc(hidden)]
     pub async fn reread_drain(&self) {
         // After an error, that heartbeat tries again and reports it.
         if super::heartbeat::refresh(&self.shared).await.is_ok() {
@@ -430,7 +429,7 @@ impl ClusterNode {
             closed = closed.and(group.shutdown().await);
         }
         self.shared.rocks.stop_compacting();
-        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             stop(runtime).await;
         }
@@ -440,7 +439,7 @@ impl ClusterNode {
 
 impl Drop for ClusterNode {
     fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.get_mut().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(runtime) = self.runtime.get_mut().take() {
             // Must not block, because this may run on another runtime.
             runtime.shutdown_background();
         }
@@ -466,13 +465,12 @@ impl Shared {
                 return status.leader;
             }
         }
-        self.leaders.lock().unwrap_or_else(PoisonError::into_inner).get(&group).copied()
+        self.leaders.lock().get(&group).copied()
     }
 
     /// Whether this node is known not to be a member of the group, or to have none of its data.
     pub(super) fn is_outside(&self, group: u32) -> bool {
-        self.outside.lock().unwrap_or_else(PoisonError::into_inner).contains(&group)
-            || self.groups.get(group).is_none_or(Group::is_discarded)
+        self.outside.lock().contains(&group) || self.groups.get(group).is_none_or(Group::is_discarded)
     }
 
     pub(super) fn silent(&self, node: u64) -> Duration {
@@ -498,8 +496,7 @@ impl Shared {
         })?;
         self.adopt_version(version::of_cluster(nodes.iter().map(|node| &node.version)))?;
         if !nodes.is_empty() {
-            *self.infos.lock().unwrap_or_else(PoisonError::into_inner) =
-                nodes.iter().map(|node| (node.node, (node.life, node.wish))).collect();
+            *self.infos.lock() = nodes.iter().map(|node| (node.node, (node.life, node.wish))).collect();
             let removed: Vec<u64> = removed.iter().map(|node| node.node).collect();
             let entry = |node: &NodeInfo| {
                 (
@@ -510,17 +507,14 @@ impl Shared {
             let leads = self.leader(META) == Some(self.number);
             self.directory
                 .update(|book| book.merge_records(nodes.iter().map(entry).collect(), &removed, leads));
-            *self.removed.lock().unwrap_or_else(PoisonError::into_inner) = removed;
+            *self.removed.lock() = removed;
         }
         Ok(nodes)
     }
 
     /// This node's heartbeat.
     pub(super) fn heartbeat(&self) -> wire::NodeRequest {
-        let mut offers = self.vacancies().own(tokio::time::Instant::now());
-        if self.peers.cluster_version() < vacancies::SINCE {
-            offers.list.clear();
-        }
+        let offers = self.vacancies().own(tokio::time::Instant::now());
         wire::NodeRequest::Heartbeat {
             offers,
             address: self.config.advertise.clone(),
@@ -540,13 +534,13 @@ impl Shared {
     }
 
     fn info(&self, node: u64) -> Option<(Incarnation, DesiredState)> {
-        self.infos.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+        self.infos.lock().get(&node).copied()
     }
 }
 
 impl Membership for Shared {
     fn admits(&self, node: u64) -> std::result::Result<(), String> {
-        let removed = self.removed.lock().unwrap_or_else(PoisonError::into_inner);
+        let removed = self.removed.lock();
         if removed.contains(&node) {
             return Err(Rejection::Removed(node).into_wire());
         }

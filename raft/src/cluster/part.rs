@@ -17,11 +17,12 @@ use super::{
 };
 use crate::{
     command::{
-        Command, Extension, Refusal, Reply,
-        placement::{RestorePart, SINCE, SetPlacement},
+        Command, Refusal, Reply,
+        placement::{RestorePart, SetPlacement},
     },
     group::restored,
 };
+use dolomedes_netproto::peer::{Lane, Transport as _};
 
 const FORMAT: u8 = 1;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,8 +76,7 @@ async fn request_grant(
     config: &NodeConfig,
     peers: &PeerClient,
 ) -> std::result::Result<(), String> {
-    let set = Extension::SetPlacement(SetPlacement { node, part: Some(part), ..SetPlacement::default() });
-    let command = set.to_command(SINCE).map_err(|refusal| refusal.to_string())?;
+    let command = Command::SetPlacement(SetPlacement { node, part: Some(part), ..SetPlacement::default() });
     let Reply::Refused(refusal) = submit(command, node, config, peers).await? else { return Ok(()) };
     submit(Command::RemoveNode { node }, node, config, peers).await?;
     Err(format!("{refusal}. {REMEDY}"))
@@ -89,12 +89,12 @@ async fn submit(
     config: &NodeConfig,
     peers: &PeerClient,
 ) -> std::result::Result<Reply, String> {
-    let request = ForwardedRequest::Submit(Box::new(command.into()));
+    let request = ForwardedRequest::Submit(Box::new(command));
     let request = wire::encode_request(&NodeRequest::Group { group: META, request });
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         for &member in config.members.keys().filter(|member| **member != own) {
-            match peers.call_since(SINCE, member, request.clone(), REQUEST_TIMEOUT).await {
+            match peers.call(member, Lane::Control, request.clone(), REQUEST_TIMEOUT).await {
                 Ok(answer) => {
                     if let Ok(NodeResponse::Group(Ok(ForwardedResponse::Reply(reply)))) =
                         wire::decode_response(&answer)

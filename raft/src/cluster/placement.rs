@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     command::{
-        Extension, Reply,
-        placement::{Placement, SINCE, SetPlacement},
+        Command, Reply,
+        placement::{Placement, SetPlacement},
     },
     group::Group,
 };
@@ -32,26 +32,20 @@ impl ClusterNode {
     }
 
     /// The zone that the cluster remembers for this node, which is empty if it has none. `None` without a leader.
-    #[doc(hidden)]
     pub async fn stored_zone(&self) -> Option<String> {
-        if self.cluster_version() < SINCE {
-            return Some(String::new());
-        }
         Some(read(self.shared()).await?.zones.remove(&self.number()).unwrap_or_default())
     }
 
-    /// Records this node's zone, or none if it is empty. Waits for cluster version 3 and for a leader. Returns whether the
+    /// Records this node's zone, or none if it is empty. Waits for a leader. Returns whether the
     /// cluster takes zones into account.
     ///
     /// # Errors
     /// Why the cluster refuses the zone.
     pub async fn set_zone(&self, zone: String) -> Result<bool, String> {
         let set = SetPlacement { node: self.number(), zone: Some(zone), ..SetPlacement::default() };
-        let set = Extension::SetPlacement(set);
+        let set = Command::SetPlacement(set);
         loop {
-            if let Ok(command) = set.to_command(self.cluster_version())
-                && let Ok(reply) = self.submit(META, command).await
-            {
+            if let Ok(reply) = self.submit(META, set.clone()).await {
                 if let Reply::Refused(refusal) = reply {
                     return Err(refusal.to_string());
                 }
@@ -76,12 +70,8 @@ pub(super) async fn follow(shared: Arc<Shared>) {
     let (mut read_at, mut cleared) = (None, BTreeSet::new());
     loop {
         every.tick().await;
-        if shared.peers.cluster_version() < SINCE {
-            continue;
-        }
         if is_worker(&shared.options.version) {
-            let last_led =
-                shared.leaders.lock().unwrap_or_else(PoisonError::into_inner).keys().last().copied();
+            let last_led = shared.leaders.lock().keys().last().copied();
             if last_led.is_some_and(|group| shared.groups.get(group).is_none())
                 && let Some(placement) = read(&shared).await
             {
@@ -97,7 +87,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             read_at = index;
             groups::follow(&shared, placement).await;
         }
-        let outside = shared.outside.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let outside = shared.outside.lock().clone();
         for group in shared.groups.values() {
             let number = group.number();
             if !outside.contains(&number) {

@@ -14,7 +14,6 @@ pub(super) use self::leaders::far_nodes;
 pub use self::spread::majority_zone;
 use super::META;
 use crate::command::{DesiredState, placement::Placement};
-pub use crate::compat::plan::*;
 
 /// Maximum number of voters per group.
 pub const MAX_VOTERS: usize = 5;
@@ -178,7 +177,6 @@ pub fn next_step(
 }
 
 /// As [`next_step`], for any placement.
-#[doc(hidden)]
 pub fn plan(
     nodes: &BTreeMap<u64, NodeState>,
     groups: &BTreeMap<u32, GroupState>,

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use super::{
     forwarded::{ForwardedRequest, ForwardedResponse, empty_claim},
     node::{ClusterNode, META},
-    routing::OUTLOOKS_SINCE,
 };
 use crate::{
     command::{Claimed, Command},
@@ -14,9 +13,8 @@ use crate::{
     machine::read::{Outlook, QueueInfo},
 };
 
-#[doc(hidden)]
 impl ClusterNode {
-    /// As [`Self::outlooks`], with the index at which they were read, or 0 if that is unknown. The local replica answers only if it
+    /// As [`Self::outlooks`], with the index at which they were read. The local replica answers only if it
     /// has reached `at_least`, so a caller that passes the last index never sees an older state.
     pub async fn poll_outlooks(
         &self,
@@ -24,9 +22,6 @@ impl ClusterNode {
         prefix: &str,
         at_least: u64,
     ) -> Result<(u64, Vec<Outlook>), SubmitError> {
-        if self.cluster_version() < OUTLOOKS_SINCE {
-            return Ok((0, self.outlooks(group, prefix).await?));
-        }
         match self.poll(group, ForwardedRequest::Outlooks(prefix.to_owned()), at_least).await? {
             ForwardedResponse::Outlooks(index, outlooks) => Ok((index, outlooks)),
             _ => Err(SubmitError::Unknown),

@@ -8,7 +8,7 @@ use std::{
 use dolomedes_storage::{Error, Result, file, log::LogSync};
 
 use crate::{
-    command::{Extension, skip::SkipNumbers},
+    command::{Command, skip::SkipNumbers},
     group::rebuild::make_sole_voter,
 };
 
@@ -30,19 +30,12 @@ pub(super) async fn carry_out(
     sync: &Arc<LogSync>,
     node: u64,
     last_group: u32,
-    cluster_version: u32,
     now_ms: u64,
 ) -> Result<()> {
     for group in (1..=last_group).filter(|group| marker(dir, *group).exists()) {
         // Clients may have kept numbers from entries that only the lost members had.
-        let skip = Extension::SkipNumbers(SkipNumbers { now_ms }).to_command(cluster_version);
-        if let Err(refusal) = &skip {
-            tracing::warn!(
-                group,
-                "message ids and fencing tokens of lost writes may be given out again: {refusal}"
-            );
-        }
-        make_sole_voter(sync, group, node, skip.into_iter().collect()).await?;
+        let skip = Command::SkipNumbers(SkipNumbers { now_ms });
+        make_sole_voter(sync, group, node, vec![skip]).await?;
 
         let path = marker(dir, group);
         std::fs::remove_file(&path)

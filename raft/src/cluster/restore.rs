@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     command::{
-        Command, Extension, FirstNode, Reply, TokenHash,
+        Command, FirstNode, Reply, TokenHash,
         placement::{RestorePart, SetPlacement},
         skip::SkipNumbers,
     },
@@ -156,7 +156,6 @@ impl Restore {
     }
 
     /// Leaves the queue groups to the node that joins with this directory. Durable on return.
-    #[doc(hidden)]
     pub fn finish_later_part(mut self, part: &RestorePart, now_ms: u64) -> Result<()> {
         self.skip_numbers(now_ms)?;
         self.store_added_groups()?;
@@ -168,7 +167,6 @@ impl Restore {
     }
 
     /// As [`Self::finish`]. If there are more parts, the cluster gets spread placement, and waits for their groups.
-    #[doc(hidden)]
     pub fn finish_first_part(mut self, node: u64, new: NewCluster, part: RestorePart) -> Result<()> {
         let is_whole = part.count == 1;
         let NewCluster { cluster, uuid, version, access, now_ms } = new;
@@ -192,7 +190,7 @@ impl Restore {
             ..SetPlacement::default()
         };
         let refused = |refusal| Error::Engine(format!("cannot record the restore: {refusal}"));
-        let set = Extension::SetPlacement(set).to_command(MAX_CLUSTER_VERSION).map_err(refused)?;
+        let set = Command::SetPlacement(set);
         if let Reply::Refused(refusal) = self.apply(META, set)? {
             return Err(refused(refusal));
         }
@@ -220,8 +218,7 @@ impl Restore {
 
     /// Clients may have kept numbers that the old cluster gave out after the cut.
     fn skip_numbers(&mut self, now_ms: u64) -> Result<()> {
-        let skip = Extension::SkipNumbers(SkipNumbers { now_ms }).to_command(MAX_CLUSTER_VERSION);
-        let skip = skip.map_err(|refusal| Error::Engine(refusal.to_string()))?;
+        let skip = Command::SkipNumbers(SkipNumbers { now_ms });
         for group in self.groups.values_mut() {
             group.apply(vec![skip.clone()])?;
         }

@@ -1,10 +1,6 @@
 //! Routes requests to a group's leader. Each call makes one attempt, and the caller decides whether a retry is safe.
 
-use std::{
-    collections::BTreeSet,
-    sync::{PoisonError, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::{PeerError, Transport as _};
@@ -18,17 +14,13 @@ use super::{
 };
 use crate::{
     command::{
-        Command, QueueId, Reply, TokenHash, placement,
+        Command, QueueId, Reply, TokenHash,
         shards::{Action, Query, Report},
     },
     group::{SubmitError, WriteBarrier},
     machine::read::{ConsumerInfo, Outbox, Outlook, QueueInfo, TokenInfo},
 };
 
-/// The cluster version that introduced [`ForwardedRequest::Outlooks`].
-pub(super) const OUTLOOKS_SINCE: u32 = 4;
-/// The one that introduced [`ForwardedRequest::SubmitLater`].
-const SUBMIT_LATER_SINCE: u32 = 6;
 /// Timeout of a forwarded request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for leader hints, which a node outside the group depends on.
@@ -40,18 +32,12 @@ impl ClusterNode {
     /// # Errors
     /// See [`SubmitError`]. Only after [`SubmitError::Unknown`] may the command have been applied.
     pub async fn submit(&self, group: u32, command: Command) -> Result<Reply, SubmitError> {
-        self.submit_request(group, ForwardedRequest::Submit(Box::new(command.into()))).await
+        self.submit_request(group, ForwardedRequest::Submit(Box::new(command))).await
     }
 
-    /// See [`Group::submit_later`](crate::group::Group::submit_later). Below cluster version 6, this is [`Self::submit`].
-    #[doc(hidden)]
+    /// See [`Group::submit_later`](crate::group::Group::submit_later).
     pub async fn submit_later(&self, group: u32, command: Command) -> Result<Reply, SubmitError> {
-        let command = Box::new(command.into());
-        let request = match self.cluster_version() {
-            SUBMIT_LATER_SINCE.. => ForwardedRequest::SubmitLater(command),
-            _ => ForwardedRequest::Submit(command),
-        };
-        self.submit_request(group, request).await
+        self.submit_request(group, ForwardedRequest::SubmitLater(Box::new(command))).await
     }
 
     async fn submit_request(&self, group: u32, request: ForwardedRequest) -> Result<Reply, SubmitError> {
@@ -76,16 +62,8 @@ impl ClusterNode {
         }
     }
 
-    /// The queues of `group` with this name prefix, and when each has work. Below cluster version 4, that is always now.
-    #[doc(hidden)]
+    /// The queues of `group` with this name prefix, and when each has work.
     pub async fn outlooks(&self, group: u32, prefix: &str) -> Result<Vec<Outlook>, SubmitError> {
-        if self.cluster_version() < OUTLOOKS_SINCE {
-            let queues = self.queues(group, prefix).await?;
-            return Ok(queues
-                .into_iter()
-                .map(|info| Outlook { info, due_ms: Some(0), refreshes: 0, reached_nothing: false })
-                .collect());
-        }
         match self.shared().ask_leader(group, ForwardedRequest::Outlooks(prefix.to_owned())).await? {
             ForwardedResponse::Outlooks(_, outlooks) => Ok(outlooks),
             _ => Err(SubmitError::Unknown),
@@ -93,7 +71,6 @@ impl ClusterNode {
     }
 
     /// The one of [`Self::outlooks`] that has exactly this name.
-    #[doc(hidden)]
     pub async fn outlook(&self, name: &str) -> Result<Option<Outlook>, SubmitError> {
         let outlooks = self.outlooks(self.group_of(name), name).await?;
         Ok(outlooks.into_iter().find(|outlook| outlook.info.name == name))
@@ -115,23 +92,15 @@ impl ClusterNode {
         }
     }
 
-    /// The last sequence number of a consumer that remote sinks have. Below cluster version 3 this reads the local replica,
-    /// whose answer may be too low.
-    #[doc(hidden)]
+    /// The last sequence number of a consumer that remote sinks have.
     pub async fn delivered_upto(&self, group: u32, worker: u64) -> Result<u64, SubmitError> {
-        if self.cluster_version() < placement::SINCE {
-            let replica = self.group(group).ok_or(SubmitError::Closed)?;
-            let read = super::idle_keys::read(&replica, move |state| state.delivered_upto(worker));
-            return read.await.ok_or(SubmitError::Closed);
-        }
         match self.shared().ask_leader(group, ForwardedRequest::Delivered(worker)).await? {
             ForwardedResponse::Delivered(upto) => Ok(upto),
             _ => Err(SubmitError::Unknown),
         }
     }
 
-    /// Reads a head or a shard. Call it only at cluster version 3 or later.
-    #[doc(hidden)]
+    /// Reads a head or a shard.
     pub async fn shard_report(&self, group: u32, query: Query) -> Result<Report, SubmitError> {
         match self.shared().ask_leader(group, ForwardedRequest::Shards(query)).await? {
             ForwardedResponse::Shards(report) => Ok(*report),
@@ -139,7 +108,7 @@ impl ClusterNode {
         }
     }
 
-    /// The current value of a checkpoint. Call it only at cluster version 2 or later.
+    /// The current value of a checkpoint.
     pub async fn checkpoint(&self, name: &str) -> Result<Option<Bytes>, SubmitError> {
         match self.shared().ask_leader(META, ForwardedRequest::Checkpoint(name.to_owned())).await? {
             ForwardedResponse::Checkpoint(value) => Ok(value),
@@ -147,8 +116,7 @@ impl ClusterNode {
         }
     }
 
-    /// The same with its version, for a compare-and-set. Call it only at cluster version 6 or later.
-    #[doc(hidden)]
+    /// The same with its version, for a compare-and-set.
     pub async fn versioned_checkpoint(&self, name: &str) -> Result<Option<(u64, Bytes)>, SubmitError> {
         match self.shared().ask_leader(META, ForwardedRequest::VersionedCheckpoint(name.to_owned())).await? {
             ForwardedResponse::VersionedCheckpoint(found) => Ok(found),
@@ -185,7 +153,6 @@ impl ClusterNode {
     }
 
     /// How many commands and reads this node has sent to the leader of a group on another node.
-    #[doc(hidden)]
     pub fn forwarded_requests(&self) -> u64 {
         self.shared().forwarded.load(Relaxed)
     }
@@ -261,7 +228,7 @@ impl Shared {
             Ok(NodeResponse::Group(response)) => {
                 if let Err(SubmitError::NotLeader { leader }) = response {
                     // Corrects the stale leader hint.
-                    let mut leaders = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut leaders = self.leaders.lock();
                     match leader {
                         Some(leader) => leaders.insert(number, leader),
                         None => leaders.remove(&number),

@@ -1,6 +1,6 @@
 //! What the leader of group 0 adds to its reply to a heartbeat, so that the nodes of an idle cluster need not poll each other.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use dolomedes_netproto::peer::Transport as _;
 use tokio::time::Instant;
@@ -10,8 +10,6 @@ use super::{
     vacancies::Vacancy,
 };
 
-/// The cluster version that introduced summaries.
-pub(super) const SINCE: u32 = 5;
 /// Two heartbeats and a margin. Each waits for the answer to the last, which adds two round trips.
 const MAX_SILENCE: Duration = Duration::from_millis(1_200);
 /// How long the logs must have been unchanged for the cluster to count as idle.
@@ -37,7 +35,7 @@ impl Summary {
         let mut silent = Vec::from_iter(shared.directory.addresses().into_keys());
         silent.retain(|node| shared.silent(*node) > MAX_SILENCE + 2 * shared.peers.round_trip(*node));
 
-        let groups = shared.picture.lock().unwrap_or_else(PoisonError::into_inner);
+        let groups = shared.picture.lock();
         let mut is_settled = !groups.is_empty();
         let mut positions = Vec::new();
         for group in groups.values() {
@@ -63,7 +61,7 @@ impl Shared {
     pub(super) fn on_summary(&self, leader: u64, summary: Summary) {
         let now = Instant::now();
         let expires_at = now + MAX_SILENCE + 2 * self.peers.round_trip(leader);
-        let mut last = self.summary.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.summary.lock();
         let unchanged = last.take().filter(|last| last.summary.digest == summary.digest);
         *last =
             Some(Received { summary, expires_at, changed_at: unchanged.map_or(now, |last| last.changed_at) });
@@ -74,12 +72,11 @@ impl Shared {
     }
 
     fn with_summary<T>(&self, read: impl FnOnce(&Received) -> T) -> Option<T> {
-        let last = self.summary.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.summary.lock();
         last.as_ref().filter(|last| Instant::now() < last.expires_at).map(read)
     }
 }
 
-#[doc(hidden)]
 impl ClusterNode {
     /// A value that stays the same while all groups are available and unchanged. It can be two seconds old.
     pub fn idle_digest(&self) -> Option<u64> {

@@ -1,22 +1,17 @@
 //! How a node learns the cluster version ([`crate::version`]), records it on disk, and gates features on it.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use dolomedes_netproto::peer::VersionMismatch;
+use dolomedes_netproto::peer::{Lane, PeerClient, Transport as _, VersionMismatch};
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{
     node::{ClusterNode, META, Shared},
     wire::{self, NodeRequest, NodeResponse},
 };
-use crate::version::{self, FIRST_CLUSTER_VERSION, MAX_CLUSTER_VERSION};
+use crate::version::{self, MAX_CLUSTER_VERSION};
 
-/// The cluster version that introduced [`NodeRequest::Versions`].
-const VERSIONS_SINCE: u32 = 2;
 /// Pause between two requests to the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of one request.
@@ -104,12 +99,38 @@ impl Shared {
     /// Adopts a committed cluster version: older binaries can no longer open this directory or talk to this node. Blocks.
     pub(super) fn adopt_version(&self, version: u32) -> dolomedes_storage::Result<()> {
         if version > self.peers.cluster_version() {
-            self.floor.lock().unwrap_or_else(PoisonError::into_inner).raise_cluster_version(version)?;
+            self.floor.lock().raise_cluster_version(version)?;
             self.peers.raise_cluster_version(version);
             tracing::info!(version, "cluster version raised");
         }
         Ok(())
     }
+}
+
+/// Fails if one of `members` runs a release before 0.1.3, which would stop as soon as this node refused it.
+pub(super) async fn refuse_older_members(
+    peers: PeerClient,
+    own: u64,
+    members: &BTreeMap<u64, String>,
+) -> Result<(), String> {
+    let ask = async |(&node, address): (&u64, &String)| {
+        peers.set_address(node, address.clone());
+        let request = wire::encode_request(&NodeRequest::Versions);
+        let error = peers.call(node, Lane::Control, request, REQUEST_TIMEOUT).await.err()?;
+        let is_older = VersionMismatch::of(&error) == Some(VersionMismatch::ReceiverTooOld);
+        is_older.then(|| format!("node {node} at {address}"))
+    };
+    let answers = join_all(members.iter().filter(|(node, _)| **node != own).map(ask)).await;
+
+    let older = Vec::from_iter(answers.into_iter().flatten());
+    if older.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "a release before 0.1.3 runs on {}, and this one cannot work with it; upgrade every node to 0.1.3 first, or stop \
+         all nodes and start them with this release",
+        older.join(", ")
+    ))
 }
 
 /// Polls the leader until the cluster has caught up with this binary. Workers have no replica to read the version from.
@@ -137,18 +158,11 @@ async fn sync(shared: &Arc<Shared>) -> Result<MemberVersions, String> {
         return sync_local(shared).await;
     }
     let request = wire::encode_request(&NodeRequest::Versions);
-    match shared.peers.call_since(VERSIONS_SINCE, leader, request, REQUEST_TIMEOUT).await {
-        Ok(answer) => match wire::decode_response(&answer).map_err(|error| error.to_string())? {
-            NodeResponse::Versions(members) if !members.by_node.is_empty() => adopt(shared, members).await,
-            _ => Err(format!("node {leader} did not list the members")),
-        },
-        Err(error) if VersionMismatch::of(&error) == Some(VersionMismatch::ReceiverTooOld) => {
-            let mut members = sync_local(shared).await?;
-            members.by_node.insert(leader, FIRST_CLUSTER_VERSION);
-            members.by_node.insert(shared.number, MAX_CLUSTER_VERSION);
-            Ok(members)
-        }
-        Err(error) => Err(error.to_string()),
+    let answer = shared.peers.call(leader, Lane::Control, request, REQUEST_TIMEOUT).await;
+    let answer = answer.map_err(|error| error.to_string())?;
+    match wire::decode_response(&answer).map_err(|error| error.to_string())? {
+        NodeResponse::Versions(members) if !members.by_node.is_empty() => adopt(shared, members).await,
+        _ => Err(format!("node {leader} did not list the members")),
     }
 }
 

@@ -3,17 +3,15 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{MutexGuard, PoisonError},
     time::Duration,
 };
 
+use parking_lot::MutexGuard;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::node::{ClusterNode, Shared};
 
-/// The cluster version that introduced them.
-pub(super) const SINCE: u32 = 6;
 /// Runs and heartbeats both repeat their offers twice a second.
 const LIFETIME: Duration = Duration::from_millis(1_200);
 /// The queues in one message.
@@ -81,11 +79,10 @@ impl Vacancies {
 
 impl Shared {
     pub(super) fn vacancies(&self) -> MutexGuard<'_, Vacancies> {
-        self.vacancies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.vacancies.lock()
     }
 }
 
-#[doc(hidden)]
 impl ClusterNode {
     /// Offers this node's free slots for a queue, for about a second.
     pub fn offer_slots(&self, queue: &str, slots: u32) {

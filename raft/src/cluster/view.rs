@@ -22,7 +22,7 @@ use crate::group::{
     snapshot::read_position,
 };
 
-/// The first frame of the stream. Since cluster version 3.
+/// The first frame of the stream.
 pub(super) const OPENING: &[u8] = &[wire::TAG, b'V', 1];
 /// Views that a node serves at once. Each has a thread, and keeps old rows on disk.
 pub(super) const MAX_SERVED: usize = 8;

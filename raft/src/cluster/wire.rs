@@ -32,7 +32,7 @@ pub(super) enum NodeRequest {
         version: String,
         /// The sender's incarnation.
         life: Incarnation,
-        /// Its free slots. Since cluster version 6.
+        /// Its free slots.
         offers: Offers,
     },
     /// Asks for the state of the groups that the receiver leads.
@@ -50,11 +50,11 @@ pub(super) enum NodeRequest {
     Secret,
     /// The receiver has lost acknowledged entries and must stop.
     Outdated,
-    /// Requests the cluster version that each member supports. Since cluster version 2.
+    /// Requests the cluster version that each member supports.
     Versions,
-    /// The sender's address book, in exchange for the receiver's. Since cluster version 3.
+    /// The sender's address book, in exchange for the receiver's.
     Addresses(Entries),
-    /// For the [arbiter](super::arbiter). Since cluster version 4.
+    /// For the [arbiter](super::arbiter).
     Arbiter(Bytes),
 }
 
@@ -73,7 +73,7 @@ pub(super) enum NodeResponse {
         outside: BTreeSet<u32>,
         /// Whether the receiver is draining.
         draining: bool,
-        /// Only for a receiver that supports cluster version 5.
+        /// Only from the leader of group 0.
         summary: Option<Summary>,
     },
     /// The groups that the receiver leads.

@@ -3,8 +3,6 @@
 
 use crate::version;
 
-/// The first cluster version whose controller respects the worker flag.
-pub const SINCE: u32 = 2;
 const SUFFIX: &str = "-worker";
 
 /// The release as a worker reports it.

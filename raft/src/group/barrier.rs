@@ -1,10 +1,7 @@
 //! Write barriers, which briefly delay a group's new commands so that several groups can be read at one point in time.
 //! A barrier expires even if its requester fails.
 
-use std::{
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::{RwLock, oneshot},
@@ -58,7 +55,7 @@ impl Group {
         })?;
         let (release, mut released) = oneshot::channel();
         let number = {
-            let mut active_barrier = self.inner.active_barrier.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut active_barrier = self.inner.active_barrier.lock();
             active_barrier.last += 1;
             active_barrier.release = Some(release);
             active_barrier.last
@@ -82,7 +79,7 @@ impl Group {
         let leads = self.linearizable().await;
         let unchanged = *self.inner.shared.applied.borrow() == hold.applied;
         let release = {
-            let mut active_barrier = self.inner.active_barrier.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut active_barrier = self.inner.active_barrier.lock();
             if active_barrier.last == hold.number { active_barrier.release.take() } else { None }
         };
         let stood = release.is_some_and(|release| release.send(()).is_ok());

@@ -13,8 +13,6 @@ use dolomedes_storage::{
     engine::{Family, Reader},
 };
 
-pub use crate::compat::chunks::*;
-
 const VERSION: u8 = 1;
 
 /// A chunk, or a page of a scan, ends with the row that reaches this size.

@@ -5,13 +5,11 @@
 //!
 //! Even an idle group sends heartbeats, because openraft takes an expired lease for a lost quorum.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dolomedes_netproto::{deadline, peer::Transport};
 use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{Consensus, Group, GroupTimeouts, LeadershipSwitch, types::Types};
@@ -38,7 +36,7 @@ pub(super) struct Contact {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Contact {
@@ -141,7 +139,6 @@ impl Group {
 
     /// The applied index, if this replica has applied all that its leader had committed one heartbeat ago. A poller may then
     /// read it instead of the leader's. Such a read is not linearizable: in a minority, that leader may have been deposed long ago.
-    #[doc(hidden)]
     pub fn fresh_index(&self) -> Option<u64> {
         let index = self.inner.endpoint.contact.fresh_index(&self.inner.raft.metrics().borrow_watched());
         index.filter(|_| self.inner.leadership_switch.is_allowed() && !self.is_discarded())

@@ -7,19 +7,16 @@ use tokio::{
 };
 
 use super::{Group, runtime::blocking_on};
-use crate::command::{
-    Command, NewMessage, Operation, QueueId,
-    filtered_put::{FilteredPut, SINCE},
-};
+use crate::command::{Command, NewMessage, QueueId, filtered_put::FilteredPut};
 
 /// Fewer possible duplicates do not pay for a thread switch.
 const MIN_CANDIDATES: usize = 16;
 
 impl Group {
     /// The positions of the possible duplicates in `command`, if it is worth filtering.
-    pub(super) fn duplicate_candidates(&self, command: &Operation) -> Option<Vec<usize>> {
+    pub(super) fn duplicate_candidates(&self, command: &Command) -> Option<Vec<usize>> {
         let (queue, messages) = put_in(command).filter(|(_, messages)| messages.len() >= MIN_CANDIDATES)?;
-        if !self.inner.status.borrow().settled || self.inner.transport.cluster_version() < SINCE {
+        if !self.inner.status.borrow().settled {
             return None;
         }
         let candidates = self.inner.shared.seen_filter().candidates(queue, messages);
@@ -27,11 +24,7 @@ impl Group {
     }
 
     /// Starts the lookups at once, and yields a command with the same effect and reply.
-    pub(super) fn without_duplicates(
-        &self,
-        command: Operation,
-        candidates: Vec<usize>,
-    ) -> JoinHandle<Operation> {
+    pub(super) fn without_duplicates(&self, command: Command, candidates: Vec<usize>) -> JoinHandle<Command> {
         let shared = self.inner.shared.clone();
         // The caller's threads have a lower priority than those of consensus.
         let callers =
@@ -50,20 +43,18 @@ impl Group {
 }
 
 /// The put that `command` is, alone or inside an idempotent request.
-fn put_in(command: &Operation) -> Option<(QueueId, &[NewMessage])> {
+fn put_in(command: &Command) -> Option<(QueueId, &[NewMessage])> {
     match command.inner() {
-        Operation::Plain(Command::Put { queue, messages }) => Some((*queue, messages)),
+        Command::Put { queue, messages } => Some((*queue, messages)),
         _ => None,
     }
 }
 
-fn remove(operation: Operation, duplicates: Vec<bool>) -> Operation {
-    match operation {
-        Operation::Plain(Command::Put { queue, messages }) => {
-            FilteredPut::command(queue, messages, duplicates).into()
-        }
-        Operation::Once { client, sequence, operation } => {
-            Operation::Once { client, sequence, operation: Box::new(remove(*operation, duplicates)) }
+fn remove(command: Command, duplicates: Vec<bool>) -> Command {
+    match command {
+        Command::Put { queue, messages } => FilteredPut::command(queue, messages, duplicates),
+        Command::Once { client, sequence, command } => {
+            Command::Once { client, sequence, command: Box::new(remove(*command, duplicates)) }
         }
         other => other,
     }

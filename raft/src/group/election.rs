@@ -4,11 +4,9 @@
 //! would start the next election before the last could end. So a node takes no part in pre-votes, with which every
 //! timed-out election starts, while it syncs a vote and for a multiple of that time. On fast disks that is milliseconds.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::Group;
@@ -34,22 +32,22 @@ pub(super) struct Election {
 
 impl Election {
     pub(super) fn is_in_progress(&self) -> bool {
-        self.waits_until().is_some_and(|until| Instant::now() < until)
+        self.waits_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// Awaits the sync of a vote.
     pub(super) async fn while_voting<T>(&self, sync: impl Future<Output = T>) -> T {
         let started = Instant::now();
-        *self.waits_until() = Some(started + VOTE_TIMEOUT);
+        *self.waits_until.lock() = Some(started + VOTE_TIMEOUT);
         let synced = sync.await;
         let wait = (started.elapsed() * WAIT_FACTOR).min(VOTE_TIMEOUT);
-        *self.waits_until() = Some(Instant::now() + wait);
+        *self.waits_until.lock() = Some(Instant::now() + wait);
         synced
     }
 
     /// Ends the wait, because the term has a leader.
     pub(super) fn on_decided(&self) {
-        *self.waits_until() = None;
+        *self.waits_until.lock() = None;
     }
 
     /// Counts an election that a timeout has started.
@@ -61,19 +59,14 @@ impl Election {
     }
 
     fn history(&self) -> MutexGuard<'_, Vec<Instant>> {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         history.retain(|at| at.elapsed() < HISTORY);
         history
-    }
-
-    fn waits_until(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.waits_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Group {
     /// How often this replica has seen a silent leader replaced in the last five minutes.
-    #[doc(hidden)]
     pub fn recent_elections(&self) -> usize {
         self.inner.endpoint.election.history().len()
     }

@@ -32,15 +32,8 @@ mod status;
 mod trim;
 pub mod types;
 mod watermark;
-mod weight;
 
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::Future, path::PathBuf, sync::Arc, time::Duration};
 
 use dolomedes_netproto::peer::Transport;
 use dolomedes_storage::{
@@ -54,6 +47,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     errors::{InitializeError, RaftError},
 };
+use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::watch, task::JoinHandle};
 
 use self::{
@@ -77,9 +71,8 @@ pub use self::{
     settings::GroupTimeouts,
     status::{FollowerMetrics, GroupMetrics, GroupStatus, MembershipId},
 };
-pub use crate::compat::group::*;
 use crate::{
-    command::{Command, LogTime, Operation, Reply},
+    command::{Command, LogTime, Reply},
     machine::read::State,
 };
 
@@ -182,7 +175,6 @@ struct Inner {
     status: watch::Receiver<GroupStatus>,
     /// Changes less often than `status`.
     leader: watch::Receiver<Option<u64>>,
-    transport: Arc<dyn Transport>,
     endpoint: Arc<Endpoint>,
     outdated: watch::Sender<Outdated>,
     mark: GroupWatermark,
@@ -299,7 +291,6 @@ impl Group {
         let inner = Inner {
             lease: times.election_max,
             endpoint: Arc::new(Endpoint::new(peers, raft.clone(), snapshots)),
-            transport,
             leader,
             outdated,
             raft,
@@ -329,18 +320,17 @@ impl Group {
     /// # Errors
     /// See [`SubmitError`]; after [`SubmitError::Unknown`] the command may be applied or not.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
-        self.submit_operation(command.into(), false).await
+        self.submit_as(command, false).await
     }
 
     /// As [`Self::submit`], but the command joins the group's next entry, and waits up to a quarter of a second for one.
-    #[doc(hidden)]
     pub async fn submit_later(&self, command: Command) -> Result<Reply, SubmitError> {
-        self.submit_operation(command.into(), true).await
+        self.submit_as(command, true).await
     }
 
-    pub(crate) fn submit_operation(
+    pub(crate) fn submit_as(
         &self,
-        command: Operation,
+        command: Command,
         can_wait: bool,
     ) -> BoxFuture<'_, Result<Reply, SubmitError>> {
         let candidates = self.duplicate_candidates(&command);
@@ -348,11 +338,9 @@ impl Group {
     }
 
     /// Submits commands that are applied in order, and normally share a log entry. After a crash, a prefix of them is applied.
-    #[doc(hidden)]
     pub fn submit_together(&self, commands: Vec<Command>) -> BoxFuture<'_, Vec<Result<Reply, SubmitError>>> {
         Box::pin(async move {
             let count = commands.len();
-            let commands = commands.into_iter().map(Operation::from).collect();
             let prepare = |command| {
                 let candidates = self.duplicate_candidates(&command);
                 self.prepare(command, candidates)
@@ -362,7 +350,7 @@ impl Group {
         })
     }
 
-    fn prepare(&self, command: Operation, duplicate_candidates: Option<Vec<usize>>) -> Prepared {
+    fn prepare(&self, command: Command, duplicate_candidates: Option<Vec<usize>>) -> Prepared {
         match duplicate_candidates {
             Some(candidates) => Prepared::Running(self.without_duplicates(command, candidates)),
             None => Prepared::Ready(command),
@@ -378,7 +366,7 @@ impl Group {
         &self,
         command: Command,
     ) -> Result<impl Future<Output = Result<Reply, SubmitError>> + use<>, SubmitError> {
-        self.inner.queue.try_submit(command.into())
+        self.inner.queue.try_submit(command)
     }
 
     /// Waits until everything committed before the call is readable locally (ReadIndex, section 6.4 of the Raft
@@ -510,7 +498,7 @@ impl Group {
     /// If the last sync fails; acknowledged writes are still durable.
     pub async fn shutdown(&self) -> dolomedes_storage::Result<()> {
         self.inner.stopping.send_replace(true);
-        let proposer = self.inner.proposer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let proposer = self.inner.proposer.lock().take();
         if let Some(proposer) = proposer {
             let _ = proposer.await;
         }

@@ -3,13 +3,14 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
     },
 };
 
 use bytes::Bytes;
 use dolomedes_storage::Result;
+use parking_lot::RwLock;
 
 use super::Group;
 use crate::{
@@ -63,7 +64,7 @@ impl Names {
         // Load this before the rows. If they are newer, that only causes another read.
         let after = self.changes.load(SeqCst);
         {
-            let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+            let known = self.known.read();
             if known.after == after
                 && let Some(queue) = known.queues.get(name)
             {
@@ -72,7 +73,7 @@ impl Names {
         }
         let Some(queue) = read()?.map(Arc::new) else { return Ok(None) };
         let bytes = QUEUE_BYTES + name.len() + queue.spec.as_ref().map_or(0, Bytes::len);
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         if known.after < after || known.bytes + bytes > KEPT_BYTES {
             *known = CachedQueues { after: known.after.max(after), ..CachedQueues::default() };
         }
@@ -145,9 +146,9 @@ mod tests {
         let names = Names::default();
         for n in 0..100 {
             names.find(&n.to_string(), || queue(n, 1 << 20)).unwrap();
-            assert!(names.known.read().unwrap().bytes <= KEPT_BYTES);
+            assert!(names.known.read().bytes <= KEPT_BYTES);
         }
-        let bytes: usize = names.known.read().unwrap().queues.len() * (1 << 20);
+        let bytes: usize = names.known.read().queues.len() * (1 << 20);
         assert!((1..=KEPT_BYTES).contains(&bytes), "{bytes}");
     }
 }

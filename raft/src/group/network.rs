@@ -25,10 +25,6 @@ impl Transport for NoPeers {
         Box::pin(async move { Err(unreachable(to)) })
     }
 
-    fn cluster_version(&self) -> u32 {
-        crate::version::MAX_CLUSTER_VERSION
-    }
-
     fn is_gone(&self, _node: NodeNumber) -> Pending<bool> {
         Box::pin(async { false })
     }

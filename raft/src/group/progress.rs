@@ -1,12 +1,9 @@
 //! Finds the members that answer their leader but do not catch up.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 
 use super::{Consensus, Group, GroupMetrics, status};
 
@@ -39,7 +36,7 @@ pub(super) struct Progress {
 impl Progress {
     /// Notes how many chunks of a snapshot `node` has.
     pub(super) fn on_chunks(&self, node: u64, chunks: u64) {
-        if let Some(member) = self.lagging().get_mut(&node)
+        if let Some(member) = self.lagging.lock().get_mut(&node)
             && chunks > member.chunks
         {
             member.chunks = chunks;
@@ -57,7 +54,7 @@ impl Progress {
     }
 
     fn check(&self, group: u32, metrics: &GroupMetrics) {
-        let mut lagging = self.lagging();
+        let mut lagging = self.lagging.lock();
         let mut before = std::mem::take(&mut *lagging);
         for (&node, follower) in &metrics.followers {
             // A silent member is reported as down.
@@ -73,16 +70,12 @@ impl Progress {
             lagging.insert(node, member);
         }
     }
-
-    fn lagging(&self) -> MutexGuard<'_, BTreeMap<u64, Member>> {
-        self.lagging.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Group {
     /// On the leader: the members that are behind and answer heartbeats, but have taken nothing for 30 seconds.
     pub fn stuck_members(&self) -> Vec<u64> {
-        let lagging = self.inner.progress.lagging();
+        let lagging = self.inner.progress.lagging.lock();
         let stuck = lagging.iter().filter(|(_, member)| member.checks > member.allowed_checks());
         stuck.map(|(node, _)| *node).collect()
     }

@@ -20,12 +20,11 @@ use super::{
     Clock, Consensus, GroupStatus, LeadershipSwitch,
     barrier::BarrierState,
     types::{Proposal, Types},
-    weight::weight,
 };
 use crate::{
-    codec,
+    codec::{self, weight},
     command::{
-        Command, Extension, Operation, Reply,
+        Command, Reply,
         shards::{Action, ShardCommand},
     },
     machine::limits::DELIVERY_BATCHES,
@@ -82,8 +81,8 @@ type Answer = Result<Reply, SubmitError>;
 
 /// A command in the queue. The proposer waits for a running one, so that no caller can hold up the others.
 pub(super) enum Prepared {
-    Ready(Operation),
-    Running(JoinHandle<Operation>),
+    Ready(Command),
+    Running(JoinHandle<Command>),
 }
 
 struct Queued<C = Prepared> {
@@ -114,9 +113,9 @@ impl Queue {
     /// applied or not. `prepare` runs when the command has room in the queue.
     pub(super) async fn submit(
         &self,
-        command: Operation,
+        command: Command,
         can_wait: bool,
-        prepare: impl FnOnce(Operation) -> Prepared,
+        prepare: impl FnOnce(Command) -> Prepared,
     ) -> Answer {
         let bytes = checked_weight(&command)?;
         let wakes = !is_small_put(&command, bytes);
@@ -139,8 +138,8 @@ impl Queue {
     /// As [`Self::submit`], for commands that share an entry unless that is full. An outer error means that none was accepted.
     pub(super) async fn submit_together(
         &self,
-        commands: Vec<Operation>,
-        prepare: impl Fn(Operation) -> Prepared,
+        commands: Vec<Command>,
+        prepare: impl Fn(Command) -> Prepared,
     ) -> Result<Vec<Answer>, SubmitError> {
         let weights = commands.iter().map(checked_weight).collect::<Result<Vec<_>, _>>()?;
         let total: usize = weights.iter().sum();
@@ -181,7 +180,7 @@ impl Queue {
     /// Submits `command` at once, or not at all; the future that is returned gives the reply.
     pub(super) fn try_submit(
         &self,
-        command: Operation,
+        command: Command,
     ) -> Result<impl Future<Output = Answer> + use<>, SubmitError> {
         let bytes = checked_weight(&command)?;
         let wakes = !is_small_put(&command, bytes);
@@ -251,7 +250,7 @@ pub(super) fn queue(
 
 /// An entry that is being batched.
 struct EntryBatch {
-    commands: Vec<Operation>,
+    commands: Vec<Command>,
     replies: Vec<(oneshot::Sender<Answer>, OwnedSemaphorePermit)>,
     bytes: usize,
     since: Instant,
@@ -277,7 +276,7 @@ impl EntryBatch {
     }
 
     /// Adds a command, or returns it if it is not ready.
-    fn offer(&mut self, queued: Queued) -> Option<Queued<JoinHandle<Operation>>> {
+    fn offer(&mut self, queued: Queued) -> Option<Queued<JoinHandle<Command>>> {
         let Queued { command, bytes, reply, _room, is_followed, can_wait } = queued;
         match command {
             Prepared::Ready(command) => {
@@ -290,14 +289,14 @@ impl EntryBatch {
         None
     }
 
-    fn push(&mut self, queued: Queued<Operation>) {
+    fn push(&mut self, queued: Queued<Command>) {
         if self.commands.is_empty() {
             self.since = Instant::now();
         }
         self.bytes += queued.bytes;
         self.linger = self.linger.min(match queued.command.inner() {
-            Operation::Plain(Command::Release { .. }) => Duration::ZERO,
-            Operation::Plain(Command::Put { .. }) => PUT_LINGER,
+            Command::Release { .. } => Duration::ZERO,
+            Command::Put { .. } => PUT_LINGER,
             _ => LINGER,
         });
         self.can_wait &= queued.can_wait || is_small_delivery(&queued.command);
@@ -377,7 +376,7 @@ impl Proposer {
 
     /// Proposes an entry; the future that is returned is done when its replies are distributed.
     async fn propose(&self, batched: EntryBatch) -> impl Future<Output = ()> + use<> {
-        let proposal = Proposal(codec::encode_operations((self.clock)(), &batched.commands).into());
+        let proposal = Proposal(codec::encode_commands((self.clock)(), &batched.commands).into());
         let (responder, receiver) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
         let taken = match self.leadership.is_allowed() {
             true => {
@@ -422,7 +421,7 @@ impl Proposer {
 }
 
 /// Takes the command out of `next` once it is ready. If its task has failed, refuses it and returns its `is_followed`. Safe to cancel.
-async fn prepared(next: &mut Option<Queued<JoinHandle<Operation>>>) -> Result<Queued<Operation>, bool> {
+async fn prepared(next: &mut Option<Queued<JoinHandle<Command>>>) -> Result<Queued<Command>, bool> {
     let ended = (&mut next.as_mut().ok_or(false)?.command).await;
     let Queued { reply, _room, is_followed, can_wait, .. } = next.take().ok_or(false)?;
     match ended {
@@ -442,20 +441,20 @@ async fn refuse_followers(receiver: &mut mpsc::Receiver<Queued>, mut is_followed
     }
 }
 
-fn checked_weight(operation: &Operation) -> Result<usize, SubmitError> {
-    let bytes = weight(operation);
+fn checked_weight(command: &Command) -> Result<usize, SubmitError> {
+    let bytes = weight(command);
     if bytes > MAX_COMMAND_BYTES { Err(SubmitError::TooLarge { bytes }) } else { Ok(bytes) }
 }
 
-fn is_small_put(operation: &Operation, bytes: usize) -> bool {
-    bytes < WORTHWHILE_BYTES && matches!(operation.inner(), Operation::Plain(Command::Put { .. }))
+fn is_small_put(command: &Command, bytes: usize) -> bool {
+    bytes < WORTHWHILE_BYTES && matches!(command.inner(), Command::Put { .. })
 }
 
 /// After a full delivery, its sender has more.
-fn is_small_delivery(operation: &Operation) -> bool {
+fn is_small_delivery(command: &Command) -> bool {
     matches!(
-        operation,
-        Operation::Extension(Extension::Shards(ShardCommand { action: Some(Action::Deliver(delivery)), .. }))
+        command,
+        Command::Shards(ShardCommand { action: Some(Action::Deliver(delivery)), .. })
             if delivery.batches.len() < DELIVERY_BATCHES
     )
 }

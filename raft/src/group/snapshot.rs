@@ -8,7 +8,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -16,7 +16,9 @@ use std::{
 use dolomedes_storage::{
     Error, Result,
     engine::{Engine, Family, Reader},
+    file::{replace_via, sync_dir},
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     discard::is_discarded,
@@ -169,7 +171,7 @@ impl Snapshots {
     /// # Errors
     /// If the engine or a file fails; the group has to stop then.
     pub fn build(&self, engine: &dyn Engine) -> Result<Snapshot> {
-        let _one_at_a_time = self.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.building.lock();
         let dir = self.root.join(format!("g{}-{}", self.group, self.next.fetch_add(1, Ordering::Relaxed)));
         let position = read_position(engine, self.group)?;
         if is_discarded(engine, self.group, position.generation)? {
@@ -198,7 +200,7 @@ impl Snapshots {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Current>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 }
 
@@ -257,16 +259,8 @@ fn write_meta(dir: &Path, group: u32, position: &Position) -> Result<()> {
     let body = position.encode();
     let mut bytes = checksum(group, &body).to_le_bytes().to_vec();
     bytes.extend_from_slice(&body);
-    let (aside, path) = (dir.join("meta.new"), dir.join(META));
-    let mut file = fs::File::create(&aside).map_err(|error| Error::io("create", &aside, error))?;
-    io::Write::write_all(&mut file, &bytes).map_err(|error| Error::io("write", &aside, error))?;
-    file.sync_all().map_err(|error| Error::io("sync", &aside, error))?;
-    fs::rename(&aside, &path).map_err(|error| Error::io("rename", &aside, error))?;
-    sync_dir(dir)
-}
-
-fn sync_dir(dir: &Path) -> Result<()> {
-    fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| Error::io("sync", dir, error))
+    let write = |file: &mut fs::File| io::Write::write_all(file, &bytes);
+    replace_via(&dir.join(META), &dir.join("meta.new"), write).map(drop)
 }
 
 fn checksum(group: u32, body: &[u8]) -> u32 {

@@ -1,6 +1,6 @@
 //! A group's log time ([`crate::stamp`]) by this node's clock.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 use super::Clock;
 use crate::{command::LogTime, stamp::Stamps};
@@ -16,36 +16,32 @@ impl Stamper {
         Self { clock, stamps: Mutex::default() }
     }
 
-    fn stamps(&self) -> MutexGuard<'_, Stamps> {
-        self.stamps.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn stamp(&self) -> LogTime {
         let clock_ms = (self.clock)();
-        self.stamps().stamp(clock_ms)
+        self.stamps.lock().stamp(clock_ms)
     }
 
     pub(super) fn now(&self) -> LogTime {
         let clock_ms = (self.clock)();
-        self.stamps().now(clock_ms)
+        self.stamps.lock().now(clock_ms)
     }
 
     pub(super) fn tell(&self) -> Option<LogTime> {
         let clock_ms = (self.clock)();
-        self.stamps().tell(clock_ms)
+        self.stamps.lock().tell(clock_ms)
     }
 
     pub(super) fn hear(&self, log_time: Option<LogTime>) {
         let clock_ms = (self.clock)();
-        self.stamps().hear(log_time, clock_ms);
+        self.stamps.lock().hear(log_time, clock_ms);
     }
 
     pub(super) fn begin(&self, newest: LogTime, others_vote: bool) {
         let clock_ms = (self.clock)();
-        self.stamps().begin(newest, clock_ms, others_vote);
+        self.stamps.lock().begin(newest, clock_ms, others_vote);
     }
 
     pub(super) fn end(&self) {
-        self.stamps().end();
+        self.stamps.lock().end();
     }
 }

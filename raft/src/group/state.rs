@@ -3,7 +3,7 @@
 
 use std::{
     io, mem,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use dolomedes_storage::{
@@ -16,6 +16,7 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{ApplyResponder, RaftStateMachine},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{
@@ -79,17 +80,17 @@ pub(super) struct Applier {
 
 impl Shared {
     pub(super) fn seen_filter(&self) -> Arc<SeenFilter> {
-        self.seen_filter.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.seen_filter.lock().clone()
     }
 
     pub(super) fn applier(&self) -> MutexGuard<'_, Applier> {
-        self.applier.lock().unwrap_or_else(PoisonError::into_inner)
+        self.applier.lock()
     }
 
     /// Drops all caches after the rows were replaced or deleted.
     pub(super) fn forget_rows(&self, applier: &mut Applier, generation: u64) {
         *applier = Applier { machine: Machine::new(self.group, generation), records: Records::default() };
-        *self.seen_filter.lock().unwrap_or_else(PoisonError::into_inner) = applier.machine.seen_filter();
+        *self.seen_filter.lock() = applier.machine.seen_filter();
         self.names.changed();
     }
 }
@@ -200,11 +201,8 @@ impl GroupState {
                 }
                 EntryPayload::Normal(_) if discarded => Vec::new(),
                 EntryPayload::Normal(proposal) => {
-                    let (stamp, operations) = codec::decode_operations(proposal.0).map_err(damaged)?;
-                    applier
-                        .machine
-                        .apply_operations(&mut overlay, index, stamp, &operations)
-                        .map_err(fatal)?
+                    let entry = codec::decode_entry(proposal.0).map_err(damaged)?;
+                    applier.machine.apply(&mut overlay, index, &entry).map_err(fatal)?
                 }
             };
             self.position.applied = Some(entry.log_id);

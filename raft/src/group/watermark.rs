@@ -1,16 +1,14 @@
 //! Advances the durable watermark ([`dolomedes_storage::watermark`]) to a group's synced log position, so that a store
 //! that has lost acknowledged writes is rejected at startup.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use dolomedes_storage::{
     Result,
     log::LogStore,
     watermark::{Position, Watermark},
 };
+use parking_lot::Mutex;
 
 use super::{format, runtime::blocking};
 
@@ -33,7 +31,7 @@ impl GroupWatermark {
     pub(super) fn open(watermark: Option<Arc<Mutex<Watermark>>>, log: LogStore, group: u32) -> Result<Self> {
         let mark = Self { watermark, log, group };
         if let Some(watermark) = &mark.watermark {
-            watermark.lock().unwrap_or_else(PoisonError::into_inner).check(group, mark.position()?)?;
+            watermark.lock().check(group, mark.position()?)?;
         }
         Ok(mark)
     }
@@ -63,7 +61,7 @@ impl GroupWatermark {
     pub(super) fn raise(&self) -> Result<()> {
         let Some(watermark) = &self.watermark else { return Ok(()) };
         let position = self.lasting_position()?;
-        let lock = || watermark.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || watermark.lock();
         if lock().get(self.group) == Some(position) {
             return Ok(());
         }

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ use dolomedes_storage::{
     memory::MemoryEngine,
     watermark::Watermark,
 };
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
@@ -41,7 +42,7 @@ fn log_sync(engine: Arc<dyn Engine>, sync_time: Arc<Mutex<Duration>>) -> Arc<Log
     let weak = Arc::downgrade(&sync);
     tokio::spawn(async move {
         loop {
-            let time = *sync_time.lock().unwrap();
+            let time = *sync_time.lock();
             sleep(time).await;
             let Some(sync) = weak.upgrade() else { return };
             sync.step();
@@ -181,7 +182,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_sync_time(&self, node: u64, time: Duration) {
-        *self.sync_times[&node].lock().unwrap() = time;
+        *self.sync_times[&node].lock() = time;
     }
 
     pub(crate) fn snapshots(&self, node: u64) -> PathBuf {

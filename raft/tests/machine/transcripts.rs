@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, Extension, LeaseRef,
-    LeaseRefill, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId,
-    QueueState, Reply, RequeueFrom, SetAuthority,
+    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill,
+    MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId, QueueState, Reply,
+    RequeueFrom, SetAuthority,
     filtered_put::FilteredPut,
     item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim},
     placement::{RestorePart, SetPlacement},
@@ -325,8 +325,8 @@ impl Scenario {
                 guard: words.option("guard").map(scenarios::guard),
             },
             "authority" => {
-                let set = SetAuthority::new(words.number(), owned(words.next()));
-                Extension::SetAuthority(set).to_command(3).unwrap()
+                let set = SetAuthority { expect: words.number(), value: owned(words.next()) };
+                Command::SetAuthority(set)
             }
             "place" => {
                 let set = SetPlacement {
@@ -343,11 +343,11 @@ impl Scenario {
                         }
                     }),
                 };
-                Extension::SetPlacement(set).to_command(3).unwrap()
+                Command::SetPlacement(set)
             }
             "skip" => {
                 let skip = dolomedes_raft::command::skip::SkipNumbers { now_ms: words.number() };
-                Extension::SkipNumbers(skip).to_command(6).unwrap()
+                Command::SkipNumbers(skip)
             }
             "repeat" => {
                 let repeat = dolomedes_raft::command::repeat::Repeat {
@@ -357,7 +357,7 @@ impl Scenario {
                     ),
                     links_of_kind: words.option("kind").map(str::to_owned),
                 };
-                Extension::Repeat(repeat).to_command(5).unwrap()
+                Command::Repeat(repeat)
             }
             "rounds" => {
                 let set = SetRounds {
@@ -370,7 +370,7 @@ impl Scenario {
                     replace_ended: words.flag("replace"),
                     if_new: words.flag("if_new"),
                 };
-                Extension::SetRounds(set).to_command(3).unwrap()
+                Command::SetRounds(set)
             }
             "adopt" => {
                 let (queue, last) = (self.queue(words.next()), words.flag("last"));
@@ -383,7 +383,7 @@ impl Scenario {
                     },
                 };
                 let messages = words.rest().into_iter().map(message).map(adopted).collect();
-                Extension::Adopt(Adopt { queue, messages, last }).to_command(3).unwrap()
+                Command::Adopt(Adopt { queue, messages, last })
             }
             "keys" => {
                 let (queue, owner) = (self.queue(words.next()), u128::from(words.number::<u64>()));
@@ -393,9 +393,7 @@ impl Scenario {
                     KeyClaim { key: u128::from(number::<u64>(key)).into(), digest }
                 });
                 let claims = words.rest().into_iter().map(claim).collect();
-                Extension::ClaimKeys(ClaimKeys { queue, owner: Some(owner.into()), round, claims })
-                    .to_command(3)
-                    .unwrap()
+                Command::ClaimKeys(ClaimKeys { queue, owner: Some(owner.into()), round, claims })
             }
             "reconcile" => {
                 let queue = self.queue(words.next());

@@ -11,12 +11,13 @@ mod tail;
 use std::{
     ops::{ControlFlow, Range},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::{
     frame::{MetaField, entry_index, entry_key},
@@ -316,7 +317,7 @@ impl LogStore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.state.lock()
     }
 
     fn write(&self, batch: Batch) -> Result<()> {

@@ -6,9 +6,11 @@
 use std::{
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     thread::JoinHandle,
 };
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     engine::Engine,
@@ -45,22 +47,18 @@ struct Shared {
 }
 
 impl Shared {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn fail(&self, error: &Error) {
-        self.queue().failed.get_or_insert_with(|| error.clone());
+        self.queue.lock().failed.get_or_insert_with(|| error.clone());
     }
 
     fn run(&self) {
         loop {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             while queue.pending.is_empty() {
                 if queue.closed {
                     return;
                 }
-                queue = self.filled.wait(queue).unwrap_or_else(PoisonError::into_inner);
+                self.filled.wait(&mut queue);
             }
             self.complete(queue);
         }
@@ -117,7 +115,7 @@ impl LogSync {
 
     /// Runs one iteration of the sync thread: one sync, then all completions that waited for it.
     pub fn step(&self) {
-        let queue = self.shared.queue();
+        let queue = self.shared.queue.lock();
         if !queue.pending.is_empty() {
             self.shared.complete(queue);
         }
@@ -158,7 +156,7 @@ impl LogSync {
 
     /// The first failure, after which no write is reported as durable. The process must exit.
     pub fn failure(&self) -> Option<Error> {
-        self.shared.queue().failed.clone()
+        self.shared.queue.lock().failed.clone()
     }
 
     pub(super) fn engine(&self) -> &Arc<dyn Engine> {
@@ -168,18 +166,18 @@ impl LogSync {
     /// Blocks while the limit on pending completions is reached. Separate from [`push`](Self::push), so that a caller can
     /// wait without holding a lock that a completion may need.
     pub(super) fn wait_for_room(&self) {
-        let mut queue = self.shared.queue();
+        let mut queue = self.shared.queue.lock();
         if self.thread.is_none() && queue.pending.len() >= MAX_PENDING {
             return self.shared.complete(queue);
         }
         while queue.pending.len() >= MAX_PENDING {
-            queue = self.shared.emptied.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            self.shared.emptied.wait(&mut queue);
         }
     }
 
     /// Queues `done`; with `refused` it gets that error in its turn.
     pub(super) fn push(&self, done: Completion, refused: Option<Error>) {
-        let mut queue = self.shared.queue();
+        let mut queue = self.shared.queue.lock();
         queue.pending.push(Pending { done, refused });
         // With more than one pending the thread is awake already, or has been told to wake.
         if queue.pending.len() == 1 {
@@ -195,7 +193,7 @@ impl LogSync {
 
 impl Drop for LogSync {
     fn drop(&mut self) {
-        self.shared.queue().closed = true;
+        self.shared.queue.lock().closed = true;
         self.shared.filled.notify_one();
         if let Some(thread) = self.thread.take()
             // A completion may own the last handle; the thread cannot wait for itself.

@@ -5,11 +5,10 @@
 
 use std::{
     hash::{BuildHasher, Hasher, RandomState},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
+
+use parking_lot::Mutex;
 
 const VERSION: u8 = 1;
 const MARK_BYTES: u8 = 21;
@@ -69,7 +68,7 @@ impl Marks {
 
     /// Calls `write` to add one record with the next mark, and returns the record's number.
     pub(super) fn write<E>(&self, write: impl FnOnce(Mark) -> Result<(), E>) -> Result<u64, E> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let number = self.written() + 1;
         write(Mark { salt: self.salt, number, synced: self.synced.load(Ordering::Acquire) })?;
         self.written.store(number, Ordering::Release);

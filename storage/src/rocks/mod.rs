@@ -32,9 +32,7 @@ use crate::{
     file,
 };
 
-#[doc(hidden)]
 pub use self::host_memory::memory_limit;
-pub use crate::compat::rocks::*;
 pub use options::RocksOptions;
 pub use write_stats::WriteStats;
 
@@ -77,7 +75,6 @@ impl RocksEngine {
 
     /// As [`Self::open`], but [`Engine::write_unlogged`] bypasses the write-ahead log. [`Self::inspect`] does not see those
     /// writes until they are flushed.
-    #[doc(hidden)]
     pub fn open_with_unlogged_writes(dir: PathBuf, bounds: RocksOptions) -> Result<Self> {
         Self::open_as(dir, bounds, true)
     }
@@ -135,7 +132,6 @@ impl RocksEngine {
     ///
     /// # Errors
     /// Opening and reading can also fail because a process that has it open deletes a file. Trying again helps then.
-    #[doc(hidden)]
     pub fn inspect(dir: &Path) -> Result<Box<dyn Reader>> {
         cpu::check()?;
         let bounds = RocksOptions::default();

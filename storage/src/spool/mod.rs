@@ -22,11 +22,11 @@ use std::{
 };
 
 pub use attachment::NewAttachment;
-use reader::{Shared, Span, State, file_name, sync_dir};
+use reader::{Shared, Span, State, file_name};
 pub use reader::{SpoolEntry, SpoolHold, SpoolReader};
 use segment::{HEADER, Header, RECORD_HEADER};
 
-use crate::{Error, Result};
+use crate::{Error, Result, file::sync_dir};
 
 /// Sizes of a spool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -351,15 +351,8 @@ fn create_segment(dir: &Path, first: u64) -> Result<(File, Span)> {
     let path = dir.join(file_name(first));
     let temporary = temporary_path(&path);
     let salt = RandomState::new().build_hasher().finish() as u32;
-    let create = || -> io::Result<File> {
-        let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(&temporary)?;
-        file.write_all(&Header { first, salt }.encode())?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        Ok(file)
-    };
-    let file = create().map_err(|source| Error::io("create the segment", &path, source))?;
-    sync_dir(dir)?;
+    let write = |file: &mut File| file.write_all(&Header { first, salt }.encode());
+    let file = crate::file::replace_via(&path, &temporary, write)?;
     Ok((file, Span { first, salt, bytes: HEADER as u64 }))
 }
 

@@ -6,10 +6,11 @@ use std::{
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use bytes::{Buf as _, Bytes};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     attachment::{self, Kept},
@@ -66,7 +67,7 @@ impl Shared {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn path(&self, first: u64) -> PathBuf {
@@ -79,12 +80,12 @@ impl Shared {
     }
 
     pub(super) fn release(&self, upto: u64) -> Result<()> {
-        let _deleting = self.deleting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _deleting = self.deleting.lock();
         while let Some(path) = self.take_released(upto) {
             tracing::debug!(file = %path.display(), "released from the spool");
             remove(&path).map_err(|source| Error::io("remove", &path, source))?;
             // One by one and in order, so that a crash leaves no gap between the segments that remain.
-            sync_dir(&self.dir)?;
+            crate::file::sync_dir(&self.dir)?;
         }
         Ok(())
     }
@@ -319,11 +320,4 @@ impl Cursor {
 /// The name of the segment whose first record has number `first`.
 pub(super) fn file_name(first: u64) -> String {
     format!("{first:020}.spool")
-}
-
-/// Makes creations, renames and removals in `dir` survive a crash.
-pub(super) fn sync_dir(dir: &Path) -> Result<()> {
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(|source| Error::io("sync the directory", dir, source))
 }

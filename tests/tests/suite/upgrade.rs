@@ -14,9 +14,8 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_tests::{
     cluster::{Cluster, TIMEOUT},
     outcome::Records,
-    process::{Job, run},
+    process::Job,
     site::{Reply, Request, Site},
-    wait::eventually,
     warc,
 };
 use serde_json::Value;
@@ -135,26 +134,18 @@ fn a_frontier_that_is_behind_its_output_is_refused() {
 
 #[test]
 fn a_node_of_the_first_release_opens_and_upgrades() {
-    let (mut cluster, root) = start_node(1);
+    let (cluster, root) = start_node(1);
     assert_replicated_state(&cluster);
     assert_eq!(job_counts(&cluster), (FETCHED, PAGES - FETCHED));
 
-    // The absent worker of the first release holds the version back.
-    let worker = cluster.join().dir().display().to_string();
+    // The worker of the first release is absent.
     let status = cluster.status().unwrap();
-    assert_eq!(status["cluster_version"], 1);
-    assert_eq!([0, 1, 2].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [6, 1, 6]);
+    assert_eq!(status["cluster_version"], 6);
+    assert_eq!([0, 1].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [6, 1]);
     let old = &status["nodes"][1]["id"];
     assert!(stdout(&cluster, "cluster status").ends_with(&format!("upgrade node {old}")));
 
     stdout(&cluster, &format!("cluster remove {old}"));
-    assert_eq!(cluster.status().unwrap()["cluster_version"], 6);
-    eventually("a worker without a replica learns the version", TIMEOUT, || {
-        let local = run(["cluster", "status", "--local", "--json", "--data-dir", &worker]);
-        let local = local.expect_code(0).summary();
-        let learned = local["answered_by"] == cluster.nodes[1].id && local["cluster_version"] == 6;
-        if learned { Ok(()) } else { Err(local) }
-    });
     let old_binary = v1::EnrolRequest {
         uuid: vec![7; 16].into(),
         address: "127.0.0.1:0".to_owned(),

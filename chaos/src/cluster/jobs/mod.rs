@@ -7,7 +7,7 @@ mod poller;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -15,10 +15,11 @@ use std::{
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Command, Extension, Operation, QueueConfig, QueueId, QueueState, Reply,
+    Command, QueueConfig, QueueId, QueueState, Reply,
     rounds::{Schedule, SetRounds},
     shards::{Action, Settings},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::Notify,
     task::JoinSet,
@@ -92,7 +93,7 @@ impl Job {
             if_new: !refresh,
             replace_ended: false,
         };
-        Operation::Extension(Extension::SetRounds(set)).into()
+        Command::SetRounds(set)
     }
 
     fn is_visited_since(&self, since: Instant) -> bool {
@@ -101,7 +102,7 @@ impl Job {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// What the nodes and the operator share.

@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -22,6 +22,7 @@ use dolomedes_server::{
         decision::{Action, Demand, RunState, decide},
     },
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     task::{AbortHandle, JoinSet},

@@ -97,7 +97,6 @@ impl CookieJar {
     }
 
     /// An export that deletes the cookies of `export` from every jar that imports it, unless they have changed since.
-    #[doc(hidden)]
     pub fn deletions(export: &[u8]) -> Vec<u8> {
         let mut deletions = Vec::new();
         for (changed, mut raw, url) in String::from_utf8_lossy(export).lines().filter_map(parse_line) {

@@ -3,18 +3,20 @@
 //! Only offers on the origin's own host are taken. A site therefore cannot direct requests at a third party, and
 //! `--resolve` and politeness by address mean the same over both transports.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use http::{HeaderMap, HeaderValue, header};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 use url::Url;
 
 use super::origins::{Offer, Origins, Route};
-use crate::fetch::alt_svc::{self, AltSvc, Alternative};
-use crate::fetch::exchange::{Request, origin};
-use crate::fetch::guard::AddressGuard;
-use crate::fetch::names::Names;
+use crate::fetch::{
+    alt_svc::{self, AltSvc, Alternative},
+    exchange::{Request, origin},
+    guard::AddressGuard,
+    names::Names,
+};
 
 /// How long a request waits for the HTTPS record. A later answer serves later requests.
 const RECORD_WAIT: Duration = Duration::from_millis(50);
@@ -33,7 +35,7 @@ impl Discovery {
     }
 
     pub(super) fn origins(&self) -> MutexGuard<'_, Origins> {
-        self.origins.lock().unwrap_or_else(PoisonError::into_inner)
+        self.origins.lock()
     }
 
     pub(super) async fn route(self: &Arc<Self>, request: &Request) -> Option<Route> {

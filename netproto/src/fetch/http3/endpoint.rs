@@ -1,21 +1,24 @@
 //! The UDP sockets of a fetcher, one per address family and opened at first use, and its QUIC parameters.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
-use quinn::crypto::rustls::QuicClientConfig;
-use quinn::udp::UdpSocketState;
-use quinn::{
-    AsyncTimer, AsyncUdpSocket, ConnectError, Connecting, Endpoint, EndpointConfig, Runtime, TokioRuntime,
-    VarInt,
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    pin::Pin,
+    sync::Arc,
+    time::{Duration, Instant},
 };
 
-use crate::fetch::config::ConfigError;
-use crate::fetch::phase::{self, Progress};
-use crate::fetch::window::Window;
+use parking_lot::Mutex;
+use quinn::{
+    AsyncTimer, AsyncUdpSocket, ConnectError, Connecting, Endpoint, EndpointConfig, Runtime, TokioRuntime,
+    VarInt, crypto::rustls::QuicClientConfig, udp::UdpSocketState,
+};
+
+use crate::fetch::{
+    config::ConfigError,
+    phase::{self, Progress},
+    window::Window,
+};
 
 /// A quiet connection is pinged this often, which tells a slow server from a dead path.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -70,7 +73,7 @@ impl Endpoints {
     ) -> io::Result<Connecting> {
         let connect =
             |endpoint: &Endpoint| progress.poll(|| endpoint.connect_with(self.config(window), address, name));
-        let mut by_family = self.by_family.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_family = self.by_family.lock();
         let endpoint = &mut by_family[usize::from(address.is_ipv6())];
         let connecting = match endpoint.as_ref().map(connect) {
             // An endpoint stops with its runtime, or after an I/O error.

@@ -1,20 +1,25 @@
 //! A node's certificate and trusted CAs. rustls consults them at every handshake, so they can be replaced while the node
 //! runs.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
-use rustls::sign::CertifiedKey;
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use parking_lot::RwLock;
+use rustls::{
+    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    client::{
+        ResolvesClientCert, WebPkiServerVerifier,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    },
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    server::{
+        ClientHello, ResolvesServerCert, WebPkiClientVerifier,
+        danger::{ClientCertVerified, ClientCertVerifier},
+    },
+    sign::CertifiedKey,
+};
 
-use super::epoch::Epoch;
-use super::{SecurityError, tls};
+use super::{SecurityError, epoch::Epoch, tls};
 use crate::peer::identity::NodeIdentity;
 
 /// One set of credentials.
@@ -87,16 +92,16 @@ impl Current {
     }
 
     fn get(&self) -> Arc<Credentials> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner).0)
+        Arc::clone(&self.0.read().0)
     }
 
     pub(super) fn epoch(&self) -> Epoch {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).1.clone()
+        self.0.read().1.clone()
     }
 
     /// Replaces the credentials. If a CA is no longer trusted, ends the epoch and returns it.
     pub(super) fn replace(&self, next: Credentials) -> Option<Epoch> {
-        let (credentials, epoch) = &mut *self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let (credentials, epoch) = &mut *self.0.write();
         let narrowed = credentials.cas.iter().any(|ca| !next.cas.contains(ca));
         *credentials = Arc::new(next);
         narrowed.then(|| std::mem::take(epoch)).inspect(Epoch::end)

@@ -64,7 +64,6 @@ pub struct CrawlConfig {
 
 impl CrawlConfig {
     /// Whether remote sinks get all the output under these rules, so that a node's files are dispensable.
-    #[doc(hidden)]
     pub fn is_all_remote(&self, version: Option<&dolomedes_items::RuleVersion>) -> bool {
         let has_downloads = version.is_some_and(|version| version.rules.downloads().next().is_some());
         self.sinks.covers(self.extract.rules.is_some(), self.job.warc)
@@ -101,7 +100,6 @@ pub struct ExtractConfig {
 
 impl ExtractConfig {
     /// Fails unless this process can run the functions that the rules call.
-    #[doc(hidden)]
     pub async fn check_handlers(&self) -> anyhow::Result<()> {
         let Some(text) = self.rules.as_ref().filter(|text| text.contains("call")) else { return Ok(()) };
         dolomedes_items::handlers::check(&dolomedes_rules::RuleSet::parse(text)?).await

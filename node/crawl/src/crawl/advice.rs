@@ -1,14 +1,12 @@
 //! Watches the responses of a crawl for signs that its result is not what the user wants, and says so.
 
-use std::{
-    num::NonZeroUsize,
-    sync::{Mutex, PoisonError},
-};
+use std::num::NonZeroUsize;
 
 use dolomedes_document::url::host_key;
 use dolomedes_netproto::fetch::Fetched;
 use dolomedes_sink::record::PageRecord;
 use lru::LruCache;
+use parking_lot::Mutex;
 
 use crate::{
     credentials::Credentials,
@@ -42,13 +40,13 @@ impl Advice {
 
     /// Warns when `host` responds. The sitemaps of a dead host are no further loss.
     pub(crate) fn warn_of_sitemaps_if_alive(&self, host: &str, text: String) {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).put(host.to_owned(), text);
+        self.held.lock().put(host.to_owned(), text);
     }
 
     /// Takes any response, with the crawl's credentials if it has changed a cookie.
     pub(crate) fn on_response(&self, plan: &Plan<'_>, response: &Fetched, credentials: Option<&Credentials>) {
         let url = plan.requested();
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner).pop(host_key(url).as_ref());
+        let held = self.held.lock().pop(host_key(url).as_ref());
         if let Some(text) = held {
             self.reporter.warn("sitemaps", text);
         }

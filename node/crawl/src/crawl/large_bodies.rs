@@ -7,7 +7,6 @@ use dolomedes_sink::record::Extras;
 
 use crate::{
     config::{CrawlConfig, Preset},
-    frontier::Frontier,
     model::{
         large_body::{Reads, StreamedBody, Streaming},
         task::TaskKind,
@@ -28,10 +27,10 @@ pub(crate) struct LargeBodies {
 }
 
 impl LargeBodies {
-    /// `None` if no body can be that large, or a node could not read its record.
-    pub(crate) fn new(config: &CrawlConfig, frontier: &Frontier, spool: &Path) -> Option<Self> {
+    /// `None` if no body can be that large.
+    pub(crate) fn new(config: &CrawlConfig, spool: &Path) -> Option<Self> {
         let are_cut = config.run.reach.preset == Some(Preset::Check);
-        (are_cut || config.network.max_body > OVERFLOW_BYTES && frontier.has_account()).then(|| Self {
+        (are_cut || config.network.max_body > OVERFLOW_BYTES).then(|| Self {
             are_cut,
             spool: spool.into(),
             are_all_stored: config.job.warc

@@ -25,7 +25,7 @@ use std::{
 use anyhow::{Context as _, anyhow};
 use dolomedes_document::url::scope::{Scope, ScopeKind};
 use dolomedes_options::{PolitenessBy, clock::Clock};
-use dolomedes_raft::{command, embedded::Embedded, group::Group};
+use dolomedes_raft::{embedded::Embedded, group::Group};
 use dolomedes_sink::{
     replay::Replay,
     sink::{JsonLines, WarcOptions},
@@ -422,7 +422,6 @@ async fn work_on(
         if !embedded || watch.counters().units > 0 {
             watch.stats.set_partial();
         }
-        let has_rounds = rules.has_rounds;
         let reporter = Reporter { watch: watch.clone(), job: dirs.job.clone(), clock };
         let run = &config.run;
         let announce = |path: &std::path::Path| watch.notify(format!("reading {}", path.display()));
@@ -436,24 +435,17 @@ async fn work_on(
             replay,
             planner: Planner::new(config, &scope_seeds, history.generation, rules.clone()),
             large_sitemaps: LargeSitemaps::new(config.network.max_body),
-            large_bodies: large_bodies::LargeBodies::new(config, frontier, &dirs.spool)
-                .filter(|_| has_rounds),
+            large_bodies: large_bodies::LargeBodies::new(config, &dirs.spool),
             requester,
             retries: Retries::new(run, embedded && config.seed_file.is_none() && watch.counters().units == 0),
             overload: Overload::new(),
             redirects: Redirects::new(run, rules.clone(), reporter.clone(), !embedded),
             renderer: (config.render.is_enabled && !run.replays).then(|| Renderer::for_crawl(config, &rules)),
             extractor: extractor.clone(),
-            keys: Keys {
-                head: frontier.head(queue),
-                worker: dirs.worker,
-                is_reconciled: rules.is_reconciled,
-                only_changes: run.only_changes,
-                is_scheduled: run.every_ms.is_some(),
-            },
+            keys: Keys { head: frontier.head(queue), worker: dirs.worker, only_changes: run.only_changes },
             comparer: Comparer::new(config, rules.clone(), reporter.clone()),
             downloads: Downloads::new(rules.clone(), reporter.clone()),
-            recorder: Recorder { frontier: frontier.clone(), queue, reporter: reporter.clone(), has_rounds },
+            recorder: Recorder { frontier: frontier.clone(), queue, reporter: reporter.clone() },
             links: rules.clone(),
             advice: advice::Advice::new(reporter.clone(), config.job.fold_twins),
             reporter,
@@ -469,10 +461,6 @@ async fn work_on(
         });
         let frontier = frontier.clone();
 
-        let awaited_version = match has_rounds {
-            true => (version.is_some() && !rules.is_reconciled).then_some(command::reconcile::SINCE),
-            false => Some(command::rounds::SINCE),
-        };
         let reconciler = rules.is_reconciled.then(|| Reconciler {
             frontier: frontier.clone(),
             queue,
@@ -510,16 +498,13 @@ async fn work_on(
             scheduler.set_outside(crate::schedule::outside::OutsideHosts::new(stages.links.clone()));
         }
 
-        // The node starts the job again, and then enables its rounds and their reconciliation, or queues a new `start`.
-        let restart = async |frontier: Frontier| {
-            tokio::select! {
-                () = recrawl::until_upgraded(&frontier, awaited_version.unwrap_or(0)), if awaited_version.is_some() => {}
-                () = extractor.new_start.cancelled() => {}
-            }
+        // The node starts the job again, and then queues the new `start`.
+        let restart = async {
+            extractor.new_start.cancelled().await;
             stop.cancel();
             std::future::pending::<Infallible>().await
         };
-        let (restart, stop) = (restart(frontier.clone()), stop.clone());
+        let stop = stop.clone();
 
         let driver = Driver {
             scheduler,

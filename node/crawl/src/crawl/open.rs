@@ -208,14 +208,11 @@ pub(crate) async fn open(
         ));
     }
     resubmit_undecided(frontier, dirs, spool.reader(), spool.last_seq()).await?;
-    rules.has_rounds = recrawl::ensure_enabled(frontier, queue, config.run.schedule()).await?;
-    rules.reports_lastmod = rules.has_rounds && frontier.has_account();
+    recrawl::ensure_enabled(frontier, queue, config.run.schedule()).await?;
     if let Some(version) = version {
-        rules.is_reconciled = recrawl::enable_reconciliation(frontier, queue).await?;
-        let is_upgraded =
-            rules.is_reconciled && frontier.has_version(dolomedes_raft::command::rounds::WALKS_SINCE);
-        rules.walks = is_upgraded && version.rules.follow_only() && config.run.every_ms.is_none();
-        rules.has_large_payloads = is_upgraded;
+        recrawl::submit(frontier, Step::Enable(()).to_command(queue)).await?;
+        rules.is_reconciled = true;
+        rules.walks = version.rules.follow_only() && config.run.every_ms.is_none();
         rules.set_starts(version.rules.start_on(today).flatten());
         if (config.run.accept_gone || config.run.drop_excluded || outputs.has_new_table) && !in_cluster {
             frontier.submit(Step::Request(()).to_command(queue)).await?;
@@ -229,7 +226,7 @@ pub(crate) async fn open(
     let mut replica = None;
     if in_cluster && config.is_all_remote(version) {
         replica = Some(Replica::start(frontier, consumer, outputs.progress.remote_offset()).await?);
-    } else if in_cluster && rules.has_rounds {
+    } else if in_cluster {
         // From now on the frontier keeps sequence numbers, which tell the pages in a copy from those after it.
         Replica::start(frontier, consumer, 0).await?;
     }

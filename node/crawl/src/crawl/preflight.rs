@@ -3,7 +3,7 @@
 //! records of that host.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -15,6 +15,7 @@ use dolomedes_netproto::fetch::redirect;
 use dolomedes_options::PolitenessBy;
 use dolomedes_raft::command::NewMessage;
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::Url;
 
 use super::visit::Stages;
@@ -50,11 +51,11 @@ impl Causes {
     }
 
     pub(crate) fn get(&self, url: &Url) -> Option<Cause> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(host_key(url).as_ref()).cloned()
+        self.0.lock().get(host_key(url).as_ref()).cloned()
     }
 
     fn put(&self, host: &str, cause: Cause) {
-        let mut causes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut causes = self.0.lock();
         causes.put(host.to_owned(), cause);
         if causes.len() > MAX_CAUSES {
             causes.pop_lru();

@@ -61,13 +61,7 @@ pub(super) async fn add_seeds(
                 redact::url_and_query(url.as_str())
             ));
         }
-        crate::seeds::spelled_message(
-            url,
-            &canonical,
-            attached.spec.hash_seed,
-            true,
-            config.render.is_enabled,
-        )
+        crate::seeds::message(url, &canonical, attached.spec.hash_seed, config.render.is_enabled)
     };
     if let Some(links) = &config.run.reach.outside_links {
         let mut messages = Vec::new();

@@ -1,9 +1,8 @@
 //! HTTP Strict Transport Security (RFC 6797): the hosts whose `http` URLs stand for `https` ones. A core.
 
-use std::sync::{Mutex, PoisonError};
-
 use http::{HeaderMap, header};
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::Url;
 
 /// Hosts remembered; the least recently used are evicted.
@@ -31,7 +30,7 @@ impl Hsts {
         let Some(host) = url.domain().filter(|_| url.scheme() == "https") else { return };
         let value = headers.get(header::STRICT_TRANSPORT_SECURITY).and_then(|value| value.to_str().ok());
         let Some(policy) = value.and_then(|value| parse(value, now_ms)) else { return };
-        let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = self.0.lock();
         hosts.put(host.to_owned(), policy);
         if hosts.len() > MAX_HOSTS {
             hosts.pop_lru();
@@ -41,7 +40,7 @@ impl Hsts {
     /// The URL with `https` if a policy covers its host.
     pub fn upgrade(&self, mut url: Url, now_ms: u64) -> Url {
         let Some(host) = url.domain().filter(|_| url.scheme() == "http") else { return url };
-        let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = self.0.lock();
         let covered = std::iter::successors(Some(host), |name| Some(name.split_once('.')?.1)).any(|name| {
             hosts
                 .get(name)

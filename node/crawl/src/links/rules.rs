@@ -97,22 +97,14 @@ pub(crate) struct LinkRules {
     pub actions: Option<ActionGuard>,
     /// Fingerprints of the links that asked for confirmation. An earlier run may have queued them.
     pub confirmed: KnownCache,
-    /// Whether the frontier has rounds, and so reads `Recurring` payloads.
-    pub has_rounds: bool,
-    /// Whether visits have inventories, which needs rules and cluster version 4.
+    /// Whether visits have inventories, which needs rules.
     pub is_reconciled: bool,
     /// Whether a refresh goes from link to link as the first round does, because a page may depend on the requests before it.
     pub walks: bool,
     /// The round whose links `known` has, if it does.
     walked_round: AtomicU64,
-    /// Whether the frontier takes the payload of a large form.
-    pub has_large_payloads: bool,
     /// The fingerprints of the rules' `start` in this run.
-    starts: std::sync::RwLock<std::collections::HashSet<u128>>,
-    /// Whether a sitemap's `lastmod` makes a URL due.
-    uses_lastmod: bool,
-    /// Whether the frontier passes it on to the URL's visits, which needs cluster version 4.
-    pub reports_lastmod: bool,
+    starts: parking_lot::RwLock<std::collections::HashSet<u128>>,
     /// Fingerprints of canonical URLs that the frontier knows.
     pub known: KnownCache,
     /// The fingerprints of the pages that this run has fetched without an error.
@@ -203,14 +195,10 @@ impl LinkRules {
             agent: crate::robots::product_token(&config.network.user_agent).to_owned(),
             hash_seed,
             confirmed: KnownCache::with_bytes(CONFIRMED_BYTES),
-            has_rounds: false,
             is_reconciled: false,
             walks: false,
             walked_round: AtomicU64::new(0),
-            has_large_payloads: false,
             starts: Default::default(),
-            uses_lastmod: config.run.every_max_ms.is_some(),
-            reports_lastmod: false,
             known: KnownCache::with_bytes(KNOWN_BYTES),
             working: KnownCache::with_bytes(4 << 20),
             foreign: KnownCache::with_bytes(FOREIGN_BYTES),
@@ -254,20 +242,17 @@ impl LinkRules {
         }
     }
 
-    pub(crate) fn starts(&self) -> std::sync::RwLockReadGuard<'_, std::collections::HashSet<u128>> {
-        self.starts.read().unwrap_or_else(std::sync::PoisonError::into_inner)
+    pub(crate) fn starts(&self) -> parking_lot::RwLockReadGuard<'_, std::collections::HashSet<u128>> {
+        self.starts.read()
     }
 
     pub(crate) fn set_starts(&self, requests: impl Iterator<Item = dolomedes_rules::Planned>) {
         let starts = requests.filter_map(|planned| self.start(&planned).ok()?.fingerprint).collect();
-        *self.starts.write().unwrap_or_else(std::sync::PoisonError::into_inner) = starts;
+        *self.starts.write() = starts;
     }
 
     pub(crate) fn add_starts(&self, messages: &[NewMessage]) {
-        self.starts
-            .write()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .extend(messages.iter().filter_map(|it| it.fingerprint));
+        self.starts.write().extend(messages.iter().filter_map(|it| it.fingerprint));
     }
 
     /// In a walk, the frontier must hear of each link once in every round.
@@ -284,7 +269,7 @@ impl LinkRules {
             return Some(message);
         }
         let payload = Recurring { is_large: true, ..Recurring::wrap(&message.payload) }.to_payload();
-        (self.has_large_payloads && bytes <= LARGE_PAYLOAD_BYTES).then_some(NewMessage { payload, ..message })
+        (self.is_reconciled && bytes <= LARGE_PAYLOAD_BYTES).then_some(NewMessage { payload, ..message })
     }
 
     /// Whether the crawl of the host of `work` starts at its front page.
@@ -298,7 +283,7 @@ impl LinkRules {
         self.max_depth.map_or(0, |_| depth.saturating_add(1))
     }
 
-    /// Whether to log this occurrence of a skipped link. The spool can hold such lines only from cluster version 3.
+    /// Whether to log this occurrence of a skipped link.
     pub(crate) fn logs_skip(&self, link: &str, reason: SkipReason) -> bool {
         let is_first = |logged: &KnownCache| {
             let entry = known::entry(self.fingerprint(link), reason as u32);
@@ -308,7 +293,7 @@ impl LinkRules {
             }
             is_first
         };
-        self.has_rounds && self.logged.as_ref().is_none_or(is_first)
+        self.logged.as_ref().is_none_or(is_first)
     }
 
     pub(crate) fn is_excluded(&self, url: &Url) -> bool {
@@ -378,11 +363,10 @@ impl LinkRules {
     /// The message of a seed.
     pub(crate) fn seed(&self, seed: &str) -> Result<NewMessage, CanonicalError> {
         let url = canonical::parse(seed, &self.canonical)?;
-        crate::seeds::spelled_message(
+        crate::seeds::message(
             Url::parse_as_written(seed).unwrap_or(url),
             &self.canonical,
             self.hash_seed,
-            self.has_rounds,
             self.renders,
         )
     }

@@ -4,13 +4,13 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use bytes::Bytes;
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::group::SubmitError;
+use parking_lot::Mutex;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -155,12 +155,11 @@ impl Attempts {
 
     /// Returns whether the account still had its extra attempt.
     fn use_retry(&self, account: u64) -> bool {
-        self.retries() && self.retried.lock().unwrap_or_else(PoisonError::into_inner).insert(account)
+        self.retries() && self.retried.lock().insert(account)
     }
 
     fn is_paused(&self, account: u64, refusals: Refusals) -> bool {
-        let has_retry =
-            self.retries() && !self.retried.lock().unwrap_or_else(PoisonError::into_inner).contains(&account);
+        let has_retry = self.retries() && !self.retried.lock().contains(&account);
         refusals.pause_ms(self.clock.now_ms()) > 0 && !has_retry
     }
 
@@ -170,7 +169,7 @@ impl Attempts {
         mut change: impl FnMut(Refusals) -> Refusals,
     ) -> Result<Refusals, SubmitError> {
         let Some(store) = &self.store else {
-            let mut local = self.local.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut local = self.local.lock();
             let refusals = local.entry(account).or_default();
             *refusals = change(*refusals);
             return Ok(*refusals);

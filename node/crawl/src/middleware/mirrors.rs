@@ -1,12 +1,10 @@
 //! Middleware that moves a slow or failing site's requests to a mirror, and back when the site recovers.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use dolomedes_document::url::AsWritten as _;
 use http::header;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use url::{Position, Url};
 
@@ -40,13 +38,9 @@ fn is_missing(reply: &Reply) -> bool {
 }
 
 impl Mirrors {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// True for one request per interval.
     fn start_check(&self) -> bool {
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         let due = state.next_check.is_none_or(|at| at <= now);
         if due {
             state.next_check = Some(now + self.interval);
@@ -55,7 +49,7 @@ impl Mirrors {
     }
 
     fn switch(&self, to: Option<&Url>, why: &str, call: &Call<'_>, next: Next<'_>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.active.as_ref() != to {
             *state = State { active: to.cloned(), next_check: to.map(|_| Instant::now() + self.interval) };
             let site = call.request.url.origin().ascii_serialization();
@@ -67,7 +61,7 @@ impl Mirrors {
     }
 
     async fn fetch<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> Reply {
-        let active = self.state().active.clone();
+        let active = self.state.lock().active.clone();
         let Some(base) = active.filter(|_| !call.is_robots && !self.start_check()) else {
             return self.site_first(call, next).await;
         };

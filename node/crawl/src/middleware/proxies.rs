@@ -1,13 +1,11 @@
 //! Middleware that spreads hosts over a pool of proxies and avoids those that fail.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use dolomedes_netproto::fetch::FailureKind;
 use dolomedes_options::redact;
 use lru::LruCache;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -40,11 +38,7 @@ struct Health {
     down_until: Option<Instant>,
 }
 
-impl Proxy {
-    fn health(&self) -> MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Proxy {}
 
 impl ProxyPool {
     pub(super) fn new(urls: Vec<Url>, max_failures: u32, cooldown: Duration) -> Self {
@@ -52,18 +46,14 @@ impl ProxyPool {
         Self { proxies, max_failures, cooldown, tried: Mutex::new(LruCache::unbounded()) }
     }
 
-    fn tried(&self) -> MutexGuard<'_, LruCache<u64, Vec<usize>>> {
-        self.tried.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The proxies to try. Rendezvous hashing gives a host the same one on every node, and moves only the hosts of a proxy that
     /// fails. Those that have just failed for this host or are down come last, the longest unused first.
     fn ranked(&self, host: u64) -> Vec<usize> {
-        let (tried, now) = (self.tried().peek(&host).cloned().unwrap_or_default(), Instant::now());
+        let (tried, now) = (self.tried.lock().peek(&host).cloned().unwrap_or_default(), Instant::now());
         let mut ranked: Vec<usize> = (0..self.proxies.len()).collect();
         ranked.sort_by_cached_key(|&at| {
             let proxy = &self.proxies[at];
-            let down_until = proxy.health().down_until.filter(|until| *until > now);
+            let down_until = proxy.health.lock().down_until.filter(|until| *until > now);
             (
                 tried.iter().position(|it| *it == at),
                 down_until,
@@ -76,7 +66,7 @@ impl ProxyPool {
 
     /// Notes a failure, which may be the proxy's or the site's.
     fn on_failure(&self, host: u64, proxy: usize) {
-        let mut hosts = self.tried();
+        let mut hosts = self.tried.lock();
         let tried = hosts.get_or_insert_mut(host, Vec::new);
         tried.retain(|it| *it != proxy);
         tried.push(proxy);
@@ -89,12 +79,12 @@ impl ProxyPool {
     /// The site has answered through `proxy`, so the failures through other proxies were theirs.
     fn on_success(&self, host: u64, proxy: usize, next: Next<'_>) {
         let name = |at: usize| redact::url(self.proxies[at].url.as_str());
-        if std::mem::take(&mut *self.proxies[proxy].health()).down_until.is_some() {
+        if std::mem::take(&mut *self.proxies[proxy].health.lock()).down_until.is_some() {
             next.announce(format!("proxy {} works again", name(proxy)));
         }
-        let tried = self.tried().pop(&host);
+        let tried = self.tried.lock().pop(&host);
         for other in tried.into_iter().flatten().filter(|other| *other != proxy) {
-            let mut health = self.proxies[other].health();
+            let mut health = self.proxies[other].health.lock();
             health.failures = health.failures.saturating_add(1);
             if health.failures >= self.max_failures
                 && health.down_until.replace(Instant::now() + self.cooldown).is_none()

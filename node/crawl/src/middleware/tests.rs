@@ -1,9 +1,10 @@
 //! The built-in middleware against a scripted transport, in paused time.
 
-use std::{collections::HashMap, sync::Mutex};
+use std::collections::HashMap;
 
 use dolomedes_netproto::fetch::cookies::CookieJar;
 use http::{HeaderMap, StatusCode};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::*;
@@ -19,8 +20,8 @@ struct Network {
 impl Transport for Network {
     fn send<'a>(&'a self, call: Call<'a>) -> BoxFuture<'a, Reply> {
         let server = call.proxy.as_ref().unwrap_or(&call.request.url).host_str().unwrap().to_owned();
-        let (status, ms) = self.servers.lock().unwrap().get(&server).copied().unwrap_or((200, 10));
-        self.asked.lock().unwrap().push(server);
+        let (status, ms) = self.servers.lock().get(&server).copied().unwrap_or((200, 10));
+        self.asked.lock().push(server);
         let jar = CookieJar::new(1);
         jar.import(0, &call.cookies);
         let mut headers = call.request.headers;
@@ -33,7 +34,7 @@ impl Transport for Network {
     }
 
     fn announce(&self, text: String) {
-        self.events.lock().unwrap().push(text);
+        self.events.lock().push(text);
     }
 }
 
@@ -59,7 +60,7 @@ fn response(status: StatusCode, headers: HeaderMap, ms: u64) -> Fetched {
 
 impl Network {
     fn set(&self, server: &str, status: u16, ms: u64) {
-        self.servers.lock().unwrap().insert(server.into(), (status, ms));
+        self.servers.lock().insert(server.into(), (status, ms));
     }
 
     /// The reply, whose headers are those of the request, and the servers asked.
@@ -69,7 +70,7 @@ impl Network {
             is_robots: url.ends_with("robots.txt"),
             ..Call::new(Request::get(url.parse().unwrap()))
         };
-        (chain.run(call, self).await, std::mem::take(&mut *self.asked.lock().unwrap()).join(" "))
+        (chain.run(call, self).await, std::mem::take(&mut *self.asked.lock()).join(" "))
     }
 }
 
@@ -152,7 +153,7 @@ async fn a_host_keeps_its_proxy_except_while_that_fails() {
     assert_eq!(network.get(&chain, "http://a/").await.1, other);
     tokio::time::advance(Duration::from_secs(30)).await;
     assert_eq!(network.get(&chain, "http://a/").await.1, own);
-    let events = network.events.lock().unwrap().join("\n");
+    let events = network.events.lock().join("\n");
     assert!(events.contains("is failing") && events.contains("works again") && !events.contains("secret"));
 }
 
@@ -167,7 +168,7 @@ async fn a_proxy_is_blamed_only_if_the_site_answers_through_another() {
     }
     ["p", "q", "r", "s"].iter().for_each(|proxy| network.set(proxy, 200, 0));
     assert_eq!(network.get(&chain, "http://a/").await.1, own);
-    assert_eq!(*network.events.lock().unwrap(), [""; 0]);
+    assert_eq!(*network.events.lock(), [""; 0]);
 
     // A 502 may have come from the site, so it is not repeated at once. The retry takes another proxy.
     network.set(&own, 502, 0);

@@ -1,10 +1,8 @@
 //! What limits the rate of a crawl. A pure core.
 
-use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{fmt, time::Duration};
+
+use parking_lot::Mutex;
 
 /// What the next request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,11 +79,11 @@ pub(crate) struct SlotTimes(Mutex<Waits>);
 
 impl SlotTimes {
     pub(crate) fn add(&self, cause: Bottleneck, time: Duration) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).add(Some(cause), time);
+        self.0.lock().add(Some(cause), time);
     }
 
     pub(crate) fn review(&self) -> Option<Bottleneck> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).review()
+        self.0.lock().review()
     }
 }
 

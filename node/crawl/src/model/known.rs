@@ -2,9 +2,8 @@
 //! It stores whole fingerprints, so it has false negatives after an eviction but no false positives. The seen set in the
 //! state machine remains authoritative.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use dolomedes_raft::command::{NewMessage, rounds::Recurring};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Entries per set. A full set evicts its last entry.
 const WAYS: usize = 8;
@@ -55,7 +54,7 @@ impl KnownCache {
 
     fn shard(&self, fingerprint: u128) -> MutexGuard<'_, Shard> {
         // Poisoning is harmless: every entry is valid at all times.
-        self.shards[fingerprint as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[fingerprint as usize % SHARDS].lock()
     }
 
     /// Whether the frontier certainly has the fingerprint.

@@ -3,7 +3,7 @@
 use std::{
     io::{self, BufRead as _, BufReader},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use dolomedes_document::{
@@ -15,6 +15,7 @@ use dolomedes_rules::Page;
 use dolomedes_sink::record::LargeBody;
 use dolomedes_storage::spool::NewAttachment;
 use http::HeaderMap;
+use parking_lot::{Mutex, MutexGuard};
 use sha1::{Digest as _, Sha1};
 use tokio::task::block_in_place;
 use url::Url;
@@ -156,7 +157,7 @@ impl Receiver {
 
     /// `None` if the body has stayed in memory.
     pub(crate) fn body(&self) -> MutexGuard<'_, Option<Box<StreamedBody>>> {
-        self.body.lock().unwrap_or_else(PoisonError::into_inner)
+        self.body.lock()
     }
 }
 

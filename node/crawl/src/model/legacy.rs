@@ -1,9 +1,8 @@
-//! Revisits as cluster version 2 has them: a message per URL and round, whose payload carries the last version. They are still
-//! read, and are written until every node of a cluster is upgraded. A core.
+//! Revisits as cluster version 2 has them: a message per URL and round, whose payload carries the last version. They are only
+//! read. A core.
 
 use dolomedes_document::url::CanonicalRules;
 use dolomedes_netproto::fetch::Cut;
-use dolomedes_raft::command::NewMessage;
 use dolomedes_sink::record::PageRecord;
 use prost::Message as _;
 
@@ -29,8 +28,6 @@ pub(crate) struct LegacyRevisit {
     /// An encoded task.
     #[prost(bytes = "vec", tag = "1")]
     pub task: Vec<u8>,
-    #[prost(uint64, tag = "2")]
-    round: u64,
     #[prost(message, required, tag = "3")]
     pub last: Version,
 }
@@ -39,20 +36,6 @@ impl LegacyRevisit {
     /// `None` if the payload has another format.
     pub(crate) fn from_payload(payload: &[u8]) -> Option<Self> {
         Self::decode(payload.strip_prefix(&[FORMAT])?).ok()
-    }
-
-    /// The message for the visit after this one, which gave `record`. `message` makes the plain one for a round.
-    pub(crate) fn next(
-        self,
-        message: impl FnOnce(u64) -> NewMessage,
-        record: &PageRecord,
-        delay_ms: u64,
-    ) -> NewMessage {
-        let round = self.round.wrapping_add(1);
-        let plain = message(round);
-        let next =
-            Self { task: plain.payload.to_vec(), round, last: Version::of(record).unwrap_or(self.last) };
-        NewMessage { payload: [vec![FORMAT], next.encode_to_vec()].concat().into(), delay_ms, ..plain }
     }
 }
 

@@ -1,12 +1,10 @@
 //! Decides which timeouts the crawl has caused by its own load. Those count against neither the URL nor its host. A core.
 
-use std::{
-    num::NonZeroUsize,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::num::NonZeroUsize;
 
 use dolomedes_netproto::fetch::FailureKind;
 use lru::LruCache;
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::exchange_times::{is_slow_transfer, is_timeout};
@@ -42,12 +40,12 @@ impl Overload {
     }
 
     pub(crate) fn set_history(&self, history: LoadHistory) {
-        self.state().history = history;
+        self.0.lock().history = history;
     }
 
     /// The wait before a free retry, if the request for `url` that began at `started` deserves one.
     pub(crate) fn free_retry(&self, url: &str, kind: FailureKind, started: u64) -> Option<u64> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let overlaps = |at: Option<u64>| at.is_some_and(|at| started <= at + DRAIN_MS);
         let is_raised = overlaps(state.history.raised_at);
         // Transfers that share a full link all time out together, before any of them has shown how slow it is.
@@ -65,10 +63,6 @@ impl Overload {
         let wait_ms = FIRST_WAIT_MS << *used;
         *used += 1;
         Some(wait_ms)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

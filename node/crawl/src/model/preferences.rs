@@ -1,13 +1,11 @@
 //! Notices cookies that hold a preference, such as a language or currency, and so change all later pages. A core.
 
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicBool, Ordering::Relaxed},
-};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use dolomedes_document::url::host_key;
 use http::{HeaderMap, header};
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::Url;
 
 /// Hosts whose last switch is remembered.
@@ -39,7 +37,7 @@ impl Preferences {
             return None;
         }
         let host = host_key(link);
-        let mut switches = self.switches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut switches = self.switches.lock();
         if let Some(switch) = switch {
             self.has_switches.store(true, Relaxed);
             switches.put(host.into_owned(), switch);

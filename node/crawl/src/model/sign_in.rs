@@ -1,7 +1,6 @@
 //! Recognises the URLs that ask for a login. A core.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use url::{Position, Url};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -49,7 +48,7 @@ impl SignIns {
             return false;
         }
         let page = xxh3_64(target[..Position::AfterPath].as_bytes());
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         *last = (page, if last.0 == page { last.1.saturating_add(1) } else { 1 });
         last.1 >= REDIRECTS
     }

@@ -73,7 +73,7 @@ pub struct Task {
     pub referrer: Option<String>,
 }
 
-/// What a payload has beside its [`Task`]. Only cluster version 3 can read it.
+/// What a payload has beside its [`Task`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Details {
     /// See [`spelling`].
@@ -82,7 +82,7 @@ pub(crate) struct Details {
     /// Never a plain one.
     #[prost(message, optional, tag = "2")]
     pub request: Option<Request>,
-    /// In place of a large `request`, its encoding, deflated. Only cluster version 4 can read it.
+    /// In place of a large `request`, its encoding, deflated.
     #[prost(bytes = "vec", optional, tag = "3")]
     packed: Option<Vec<u8>>,
 }

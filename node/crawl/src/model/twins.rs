@@ -1,9 +1,8 @@
 //! Notices a site that serves its pages under several names: with and without `www.` and TLS. A core.
 
-use std::sync::{Mutex, PoisonError};
-
 use dolomedes_sink::record::PageRecord;
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::{Position, Url};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -43,7 +42,7 @@ impl Twins {
         let page = xxh3_64_with_seed(content.as_bytes(), xxh3_64_with_seed(address.as_bytes(), round));
         let own = xxh3_64(origin.as_bytes());
 
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let first = *state.origins.get_or_insert(page, || own);
         if state.origins.len() > MAX_ENTRIES {
             state.origins.pop_lru();

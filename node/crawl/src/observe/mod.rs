@@ -6,7 +6,7 @@ mod storage;
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, LazyLock, Mutex, PoisonError},
+    sync::{Arc, LazyLock},
 };
 
 use dolomedes_telemetry::metrics;
@@ -15,6 +15,7 @@ use opentelemetry::{
     KeyValue,
     metrics::{Counter, Histogram},
 };
+use parking_lot::Mutex;
 use url::Url;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -110,7 +111,7 @@ pub fn count_new_links(links: u64) {
 /// The label of a job's counters.
 fn job_label(job: &str) -> KeyValue {
     static NAMED: Mutex<BTreeSet<Arc<str>>> = Mutex::new(BTreeSet::new());
-    let mut named = NAMED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut named = NAMED.lock();
     if named.len() < MAX_JOBS {
         named.insert(job.into());
     }

@@ -19,7 +19,6 @@ pub(super) struct Round {
 }
 
 /// The name of a job's checkpoint.
-#[doc(hidden)]
 pub fn rounds_checkpoint(job: &str) -> String {
     format!("job/{job}/rounds")
 }

@@ -6,10 +6,7 @@ use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_raft::command::{
     Reply,
     item_keys::{Edit, KeyEdit, KeyEdits, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
-    reconcile::{
-        Conclusion, KeyEntry, PageEdit, PageEdits, PageEntry, RESTS_SINCE, Rows, Status, Step, Survey,
-        Surveyed,
-    },
+    reconcile::{Conclusion, KeyEntry, PageEdit, PageEdits, PageEntry, Rows, Status, Step, Survey, Surveyed},
     rounds::Fingerprint,
     shortfalls::Account,
 };
@@ -81,7 +78,7 @@ pub(super) async fn run(
     }
     review.end_keys(!is_overdue);
     scanner.tell(&mut review);
-    let edits = review.page_edits(scanner.head.has_version(RESTS_SINCE));
+    let edits = review.page_edits();
     if scanner.edit_pages(edits).await? > 0 && has_ended {
         // Their visits may change any verdict, and lead to another reconciliation.
         return Ok(());

@@ -110,7 +110,7 @@ fn a_host_is_not_released_while_its_robots_txt_is_in_flight() {
 fn a_late_link_to_a_dead_host_does_not_hold_up_the_end() {
     let policy = RobotsPolicy { token: String::new(), forbidden_disallows: false, retry_min_ms: 30_000 };
     let unreachable = |previous: Option<&RobotsVerdict>| {
-        RobotsVerdict::from_answer(RobotsAnswer::Unreachable, &policy, previous, 0)
+        RobotsVerdict::from_answer(RobotsAnswer::Unreachable, None, &policy, previous, 0)
     };
     let verdict = (0..6).fold(unreachable(None), |verdict, _| unreachable(Some(&verdict)));
     assert_eq!(verdict.expires_ms(), 3_600_000);
@@ -134,7 +134,7 @@ fn the_last_owners_clock_does_not_keep_others_waiting() {
     pace.on_start(ahead);
     pace.on_result(ahead, FetchResult::Failed);
     let policy = RobotsPolicy { token: String::new(), forbidden_disallows: false, retry_min_ms: 30_000 };
-    let verdict = RobotsVerdict::from_answer(RobotsAnswer::Unreachable, &policy, None, ahead);
+    let verdict = RobotsVerdict::from_answer(RobotsAnswer::Unreachable, None, &policy, None, ahead);
     let note = Some(HostState::encode(Some(&verdict), &pace, &[2], 0, &Default::default()).into());
     let mut scheduler = HostScheduler::new(SchedulerLimits { robots: true, poll_ms: Some(500), ..limits() });
     scheduler.handle_grant(Grant { note, ..grant(&[("http://a.test/", 0)]) }, now, now);
@@ -292,7 +292,13 @@ fn the_crawl_delay_is_capped_only_by_the_option() {
         scheduler.handle_grant(grant(&[("http://a.test/", 0)]), 0, 0);
         let Some(Start::Robots { host, .. }) = scheduler.poll_start(0) else { panic!("no robots.txt") };
         let ok = FetchResult::Response { status: 200, retry_after_ms: None };
-        scheduler.handle_robots(host, RobotsVerdict::from_answer(answer, &policy, None, 0), ok, false, 0);
+        scheduler.handle_robots(
+            host,
+            RobotsVerdict::from_answer(answer, None, &policy, None, 0),
+            ok,
+            false,
+            0,
+        );
         assert_eq!(scheduler.poll_return(0).unwrap().pace.hold_ms, expected);
     }
 }

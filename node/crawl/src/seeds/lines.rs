@@ -1,10 +1,9 @@
-//! Splits a byte stream into numbered lines of bounded length. Detects gzip and UTF-16 from the content.
+//! Splits a byte stream into numbered lines of bounded length. The first bytes tell gzip, XLSX and UTF-16.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use anyhow::{bail, ensure};
-use encoding_rs::{UTF_16BE, UTF_16LE};
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use encoding_rs_io::DecodeReaderBytes;
 use flate2::read::MultiGzDecoder;
 
 /// Longer lines are reported and skipped.
@@ -48,13 +47,9 @@ impl Lines {
         if let Some((_, format)) = UNSUPPORTED.iter().find(|(signature, _)| magic == *signature) {
             bail!("it is {format}; convert it to plain text or CSV (gzip is also accepted)");
         }
-        let without_bom = match magic[..] {
-            [1..=0x7f, 0, 1..=0x7f, 0] => Some(UTF_16LE),
-            [0, 1..=0x7f, 0, 1..=0x7f] => Some(UTF_16BE),
-            _ => None,
-        };
-        let decoded = DecodeReaderBytesBuilder::new().encoding(without_bom).build(input);
-        Ok(Self { input: BufReader::new(Box::new(decoded)), number: 0, after_cr: false, ended: false })
+        let (start, text) = peek(Box::new(DecodeReaderBytes::new(input)))?;
+        ensure!(!start.contains(&0), "it is binary, or UTF-16 without a byte order mark; save it as UTF-8");
+        Ok(Self { input: BufReader::new(text), number: 0, after_cr: false, ended: false })
     }
 
     /// Reads the next line. LF, CRLF and CR all end a line.

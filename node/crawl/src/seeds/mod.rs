@@ -24,26 +24,20 @@ use url::Url;
 pub use self::reader::{BadLine, SeedLine, SeedReader};
 use crate::model::task::{self, Task};
 
-/// Builds the queue message of a seed, for a job whose fingerprints are keyed with `hash_seed`.
+/// Builds the queue message of a seed, for a job whose fingerprints are keyed with `hash_seed`. `renders`: a route in its
+/// fragment selects the page.
 ///
 /// # Errors
 /// If the URL has no canonical form.
-pub fn message(url: Url, rules: &CanonicalRules, hash_seed: u64) -> Result<NewMessage, CanonicalError> {
-    spelled_message(url, rules, hash_seed, false, false)
-}
-
-/// As [`message`]. `as_written`: the seed is requested as it is given, which needs cluster version 3.
-/// `renders`: a route in its fragment selects the page.
-pub fn spelled_message(
+pub fn message(
     written: Url,
     rules: &CanonicalRules,
     hash_seed: u64,
-    as_written: bool,
     renders: bool,
 ) -> Result<NewMessage, CanonicalError> {
     let url = page_url(written.clone(), rules, renders)?;
     let task = Task::page(url.as_str().to_owned(), 0);
-    let spelling = task::spelling(&written, &url).filter(|_| as_written);
+    let spelling = task::spelling(&written, &url);
     Ok(NewMessage {
         key: host_key(&url).into_owned().into(),
         priority: task.priority(),

@@ -123,7 +123,6 @@ impl SeedReader {
     }
 
     /// What the user of a job should know if the file has more seeds than [`Self::scope_seeds`] has returned.
-    #[doc(hidden)]
     pub fn streaming_notice(&self) -> Option<String> {
         self.scope_full.then(|| {
             format!(

@@ -6,16 +6,14 @@
 use std::{
     collections::HashSet,
     convert::Infallible,
-    sync::{
-        PoisonError, RwLock,
-        atomic::{AtomicU32, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::Duration,
 };
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use dolomedes_document::url::{ScopeKind, registrable_domain};
+use parking_lot::RwLock;
 use url::{Position, Url};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -144,7 +142,7 @@ impl Sites {
     }
 
     pub(crate) fn contains(&self, site: u64) -> bool {
-        self.sorted.read().unwrap_or_else(PoisonError::into_inner).binary_search(&site).is_ok()
+        self.sorted.read().binary_search(&site).is_ok()
     }
 
     /// Reads those that have been stored since the last call.
@@ -185,7 +183,7 @@ impl Sites {
             return;
         }
         sites.sort_unstable();
-        let mut sorted = self.sorted.write().unwrap_or_else(PoisonError::into_inner);
+        let mut sorted = self.sorted.write();
         if sorted.is_empty() {
             *sorted = sites;
         } else {

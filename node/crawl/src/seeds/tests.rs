@@ -31,7 +31,12 @@ fn encodings_and_line_ends_do_not_matter() {
             let text = format!("{bom}# list{end}bücher.test{end}{end}nonsense");
             let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [text.into_bytes(), little, big] {
+            for (is_utf16, bytes) in [(false, text.into_bytes()), (true, little), (true, big)] {
+                if is_utf16 && bom.is_empty() {
+                    let error = format!("{:#}", open(bytes).err().unwrap());
+                    assert!(error.contains("save it as UTF-8"), "{error}");
+                    continue;
+                }
                 for bytes in [[gzip(&bytes[..9]), gzip(&bytes[9..])].concat(), bytes] {
                     let bad = "seeds.txt line 4: `nonsense` is not a URL or a domain name";
                     assert_eq!(read(bytes), ["https://xn--bcher-kva.test/", bad]);
@@ -144,7 +149,7 @@ proptest! {
     fn every_url_that_is_read_can_be_queued(text in "(url|a\\.test|http://|[,;\t\"\n\r #/@é1]){0,40}") {
         for entry in open(text).unwrap() {
             if let SeedLine::Url(url) = entry.unwrap() {
-                prop_assert!(message(url, &CanonicalRules::default(), 1).is_ok());
+                prop_assert!(message(url, &CanonicalRules::default(), 1, false).is_ok());
             }
         }
     }

@@ -5,7 +5,7 @@ mod slow_hosts;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
@@ -13,6 +13,7 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::command::Counters;
 use dolomedes_sink::record::{PageRecord, UrlOutcome};
+use parking_lot::Mutex;
 use serde_json::Value;
 use url::{Position, Url};
 
@@ -50,7 +51,7 @@ impl Activity {
     /// Counts one attempt, whose status and timings are in `page`.
     pub(crate) fn request(&self, url: &Url, page: &PageRecord) {
         let (now, duration_ms) = (now_ms(), page.timings.total.unwrap_or_default());
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.history.request(now, duration_ms, page.status.is_some_and(|status| status < 400));
         state.hosts.observe(now, &url[Position::BeforeHost..Position::AfterPort], duration_ms);
     }
@@ -66,39 +67,36 @@ impl Activity {
             error: truncate(page.error.as_deref().unwrap_or_default()),
             duration_ms: page.timings.total,
         };
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.history.at(at_ms).pages += u64::from(page.outcome == UrlOutcome::Fetched.as_str());
         push(&mut state.pages, recent);
         let item_due = state.items.len() < ROWS
             || state.items.front().is_some_and(|newest| at_ms >= newest.at_ms + ITEM_SPACING_MS);
         drop(state);
         if item_due && let Some(item) = first_item(at_ms, items) {
-            push(&mut self.state().items, item);
+            push(&mut self.0.lock().items, item);
         }
     }
 
     /// Notes the backlog of the whole job.
     pub fn counters(&self, counters: &Counters) {
-        self.state().history.at(now_ms()).backlog = Some(counters.ready + counters.delayed + counters.leased);
+        self.0.lock().history.at(now_ms()).backlog =
+            Some(counters.ready + counters.delayed + counters.leased);
     }
 
     /// Keeps the error counts of a run that has ended.
     pub(crate) fn carry_over(&self, errors: BTreeMap<String, u64>) {
-        add_counts(&mut self.state().earlier_errors, errors);
+        add_counts(&mut self.0.lock().earlier_errors, errors);
     }
 
     /// The 95th percentile of the request duration in the last `window`; `None` without requests.
     pub fn p95_ms(&self, window: Duration) -> Option<f64> {
-        history::p95_ms(&self.state().history.total(now_ms(), window))
+        history::p95_ms(&self.0.lock().history.total(now_ms(), window))
     }
 
     /// The request rate over the last `window`.
     pub fn requests_per_second(&self, window: Duration) -> f64 {
-        self.state().history.total(now_ms(), window).requests as f64 / window.as_secs_f64().max(1.0)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().history.total(now_ms(), window).requests as f64 / window.as_secs_f64().max(1.0)
     }
 }
 
@@ -106,7 +104,7 @@ impl Activity {
 pub fn report(watch: &Watch) -> v1::JobActivityReply {
     let now_ms = now_ms();
     let mut errors = watch.stats.errors();
-    let state = watch.activity().state();
+    let state = watch.activity().0.lock();
     add_counts(&mut errors, state.earlier_errors.clone());
     v1::JobActivityReply {
         now_ms,

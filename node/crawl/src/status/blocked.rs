@@ -1,10 +1,6 @@
 //! Reports on hosts whose circuit breaker for 403 and 429 is open.
 
-use std::{
-    collections::BTreeMap,
-    sync::{MutexGuard, PoisonError, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use dolomedes_raft::{command::QueueId, group::Group, machine::read::State};
 
@@ -51,11 +47,7 @@ pub(crate) fn report_stored(group: &Group, queue: QueueId, watch: &Watch, now_ms
 impl Watch {
     /// The hosts whose breaker this node has opened.
     pub fn blocked_hosts(&self) -> Vec<BlockedHost> {
-        self.blocked().values().cloned().collect()
-    }
-
-    fn blocked(&self) -> MutexGuard<'_, BTreeMap<String, BlockedHost>> {
-        self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.blocked.lock().values().cloned().collect()
     }
 
     pub(crate) fn on_breaker(&self, job: &str, transition: Transition, blocked: BlockedHost, now_ms: u64) {
@@ -73,7 +65,7 @@ impl Watch {
         };
         self.announce(job, now_ms, text);
         Stats::add(&self.stats.breaker_trips, u64::from(transition == Transition::Opened));
-        let mut listed = self.blocked();
+        let mut listed = self.blocked.lock();
         listed.remove(host);
         if transition == Transition::Opened && listed.len() < MAX_LISTED {
             listed.insert(host.clone(), blocked);
@@ -82,7 +74,7 @@ impl Watch {
 
     /// Forgets hosts whose cooldown is over; any node may probe them next.
     pub(crate) fn expire_blocked(&self, now_ms: u64) {
-        let mut listed = self.blocked();
+        let mut listed = self.blocked.lock();
         listed.retain(|_, blocked| blocked.until_ms > now_ms);
         self.stats.open_breakers.store(listed.len() as u64, Relaxed);
     }

@@ -3,13 +3,11 @@
 
 use std::{
     fmt,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use dolomedes_raft::{command::QueueId, group::Group};
+use parking_lot::Mutex;
 
 #[derive(Default)]
 pub struct Control {
@@ -26,13 +24,13 @@ pub(crate) struct Attached<'a>(&'a Control);
 
 impl Control {
     pub(crate) fn attach(&self, group: Group, queue: QueueId) -> Attached<'_> {
-        *self.slot() = Some((group, queue));
+        *self.frontier.lock() = Some((group, queue));
         Attached(self)
     }
 
     /// The crawl's queue, while it is open.
     pub fn frontier(&self) -> Option<(Group, QueueId)> {
-        self.slot().clone()
+        self.frontier.lock().clone()
     }
 
     /// A paused crawl starts no requests and keeps its leases.
@@ -56,21 +54,17 @@ impl Control {
     /// Limits the crawl of a shard to one request, and a fraction of the `--concurrency` that is left when it and the `others` on
     /// this node each have one.
     pub fn set_portion(&self, fraction: f64, others: usize) {
-        *self.portion.lock().unwrap_or_else(PoisonError::into_inner) = Some((fraction, others));
+        *self.portion.lock() = Some((fraction, others));
     }
 
     pub(crate) fn portion(&self) -> Option<(f64, usize)> {
-        *self.portion.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn slot(&self) -> MutexGuard<'_, Option<(Group, QueueId)>> {
-        self.frontier.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.portion.lock()
     }
 }
 
 impl Drop for Attached<'_> {
     fn drop(&mut self) {
-        *self.0.slot() = None;
+        *self.0.frontier.lock() = None;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The seeds that cannot be reached. The first few get a warning, because the command may be wrong. Any long list has more,
 //! and those only get a count.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 const MAX_NAMED: usize = 3;
 
@@ -18,7 +18,7 @@ struct State {
 impl DeadSeeds {
     /// Notes a failed attempt, and returns whether it gets a warning. A seed gets one at most.
     pub(crate) fn names(&self, seed: &str) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.named.iter().any(|named| named == seed) {
             return false;
         }
@@ -32,12 +32,12 @@ impl DeadSeeds {
 
     /// Counts a seed that has been given up.
     pub(crate) fn count(&self) {
-        self.state().given_up += 1;
+        self.0.lock().given_up += 1;
     }
 
     /// The warning for the end of a run, unless each seed has had its own.
     pub(crate) fn summary(&self) -> Option<String> {
-        let state = self.state();
+        let state = self.0.lock();
         let seeds = match state.given_up {
             0 => return None,
             count if !state.has_unnamed && count <= state.named.len() as u64 => return None,
@@ -45,9 +45,5 @@ impl DeadSeeds {
             count => format!("{count} seeds"),
         };
         Some(format!("{seeds} could not be reached in this run; the `notes` of each record say why"))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,9 +2,10 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use super::watch::Watch;
 use crate::model::evidence::Symptom;
@@ -46,7 +47,7 @@ impl Watch {
             format!("node {node} {cause} {host}, unlike another node, which takes that host; {remedy}");
         self.warn("nodes", job, now_ms, text.clone());
 
-        let mut faults = self.faults.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut faults = self.faults.0.lock();
         faults.retain(|fault| fault.text != text);
         faults.truncate(MAX_FAULTS - 1);
         let may_be_chance = matches!(symptom, Symptom::Unreachable | Symptom::Missing);
@@ -54,9 +55,8 @@ impl Watch {
     }
 
     /// Those of the last hour, the newest first.
-    #[doc(hidden)]
     pub fn faults(&self) -> Vec<Fault> {
-        let faults = self.faults.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let faults = self.faults.0.lock();
         faults.iter().filter(|fault| fault.at.elapsed() < LIFETIME).cloned().collect()
     }
 }

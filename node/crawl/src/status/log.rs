@@ -1,9 +1,8 @@
 //! A node's in-memory event log for one job.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
 
 /// Lines kept for each job.
 const LINES: usize = 500;
@@ -17,7 +16,7 @@ pub struct JobLog {
 impl JobLog {
     /// Adds a line.
     pub fn say(&self, at_ms: u64, text: String) {
-        let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.lines.lock();
         if lines.len() == LINES {
             lines.pop_front();
         }
@@ -26,7 +25,7 @@ impl JobLog {
 
     /// The last `limit` lines, oldest first.
     pub fn newest(&self, limit: usize) -> Vec<(u64, String)> {
-        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.lines.lock();
         lines.iter().skip(lines.len().saturating_sub(limit)).cloned().collect()
     }
 }

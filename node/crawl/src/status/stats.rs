@@ -3,15 +3,13 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use dolomedes_document::trap::{LargestPattern, PatternUsage, Usage};
 use dolomedes_items::Health;
 use dolomedes_sink::record::{Change, SkipCounts};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 
 /// Patterns of traps or actions counted one by one; further ones are summed up as `other`.
@@ -79,7 +77,7 @@ pub struct Stats {
 impl Stats {
     /// Counts a failure of a kind.
     pub fn error(&self, kind: &str) {
-        let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut errors = self.errors.lock();
         match errors.get_mut(kind) {
             Some(count) => *count += 1,
             None => {
@@ -90,12 +88,12 @@ impl Stats {
 
     /// Failures by kind, so far.
     pub fn errors(&self) -> BTreeMap<String, u64> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.errors.lock().clone()
     }
 
     /// Counts a link that was skipped as part of a trap, and returns whether it is the first of its pattern.
     pub(crate) fn skip(&self, pattern: &str) -> bool {
-        let mut skipped = self.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut skipped = self.skipped.lock();
         let fits = skipped.len() < MAX_PATTERNS || skipped.contains_key(pattern);
         let count = skipped.entry(if fits { pattern } else { "other" }.to_owned()).or_default();
         *count += 1;
@@ -104,32 +102,30 @@ impl Stats {
 
     /// Links skipped as parts of traps so far, by URL pattern.
     pub fn skipped(&self) -> BTreeMap<String, u64> {
-        self.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.skipped.lock().clone()
     }
 
     pub(crate) fn count_actions(&self, pattern: String, count: u64) {
-        let mut actions = self.actions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut actions = self.actions.lock();
         let fits = actions.len() < MAX_PATTERNS || actions.contains_key(&pattern);
         *actions.entry(if fits { pattern } else { "other".to_owned() }).or_default() += count;
     }
 
     /// The links and requests skipped as actions so far, by URL pattern.
-    #[doc(hidden)]
     pub fn actions(&self) -> BTreeMap<String, u64> {
-        self.actions.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.actions.lock().clone()
     }
 
     pub(crate) fn count_skips(&self, counts: &SkipCounts) {
         if !counts.is_empty() {
-            let mut skips = self.skips.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut skips = self.skips.lock();
             counts.iter().for_each(|(reason, count)| *skips.entry(*reason).or_default() += count);
         }
     }
 
     /// All skipped links so far, by reason.
-    #[doc(hidden)]
     pub fn skips(&self) -> SkipCounts {
-        self.skips.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.skips.lock().clone()
     }
 
     /// Returns their number so far.
@@ -143,13 +139,11 @@ impl Stats {
     }
 
     /// Pages that were not rendered, and have scripts but almost no text.
-    #[doc(hidden)]
     pub fn shells(&self) -> u64 {
         self.shells.load(Relaxed)
     }
 
     /// The URLs that an embedded crawl has left at its end, because their host has used up its budget.
-    #[doc(hidden)]
     pub fn over_host_budget(&self) -> u64 {
         self.over_host_budget.load(Relaxed)
     }
@@ -161,50 +155,46 @@ impl Stats {
     }
 
     /// Whether these counts cover only a part of the job.
-    #[doc(hidden)]
     pub fn is_partial(&self) -> bool {
         self.is_partial.load(Relaxed)
     }
 
     pub(crate) fn count_change(&self, change: Option<Change>, has_lost_content: bool) {
         let name = change.map_or("unknown", Change::as_str);
-        *self.changes.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_default() += 1;
+        *self.changes.lock().entry(name).or_default() += 1;
         if let Some(change) = change.filter(|change| *change != Change::Gone || has_lost_content) {
             *self.run().changes.entry(change).or_default() += 1;
         }
     }
 
     pub(crate) fn run(&self) -> MutexGuard<'_, RunCounts> {
-        self.run.lock().unwrap_or_else(PoisonError::into_inner)
+        self.run.lock()
     }
 
     /// The URLs of this run.
-    #[doc(hidden)]
     pub fn this_run(&self) -> RunCounts {
         RunCounts { pages: Self::get(&self.pages), ok: Self::get(&self.ok), ..self.run().clone() }
     }
 
     /// The records of a recrawl by their `change`; `unknown` counts those without one.
     pub fn changes(&self) -> BTreeMap<&'static str, u64> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.changes.lock().clone()
     }
 
     pub(crate) fn rule_health(&self) -> MutexGuard<'_, Health> {
-        self.rule_health.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rule_health.lock()
     }
 
     pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock()
     }
 
     /// The URL patterns that have taken many requests for little.
-    #[doc(hidden)]
     pub fn low_yield(&self) -> Vec<PatternUsage> {
         self.usage().low_yield()
     }
 
     /// The parameter that most pages have, unless there are patterns of low yield.
-    #[doc(hidden)]
     pub fn largest_pattern(&self) -> Option<LargestPattern> {
         let usage = self.usage();
         usage.largest_pattern().filter(|_| usage.low_yield().is_empty())

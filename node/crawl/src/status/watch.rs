@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -11,6 +11,7 @@ use std::{
 use dolomedes_netproto::{fetch::AddressLimit, wire::v1::ShortfallList};
 use dolomedes_raft::command::Counters;
 use dolomedes_sink::sink::{Progress, SinkStatus};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
@@ -60,19 +61,16 @@ pub struct Watch {
 
 impl Watch {
     /// Creates the status of a crawl that logs its events to `log`.
-    #[doc(hidden)]
     pub fn new(log: Arc<JobLog>) -> Self {
         Self { log, ..Self::default() }
     }
 
     /// Whether the output files are open, and so hold only committed records.
-    #[doc(hidden)]
     pub fn has_output(&self) -> bool {
-        self.delivery.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.delivery.lock().is_some()
     }
 
     /// Takes over the activity of the job's previous run.
-    #[doc(hidden)]
     pub fn continuing(self, previous: &Self) -> Self {
         previous.activity.carry_over(previous.stats.errors());
         Self {
@@ -85,7 +83,6 @@ impl Watch {
     }
 
     /// The status of a shard, which shares its activity with another shard of the job on this node.
-    #[doc(hidden)]
     pub fn of_shard(shard: u32, sibling: Option<&Self>) -> Self {
         Self {
             shard: Some(shard),
@@ -96,23 +93,21 @@ impl Watch {
     }
 
     /// Replaces `limit` by the one that the job's shards on this node share.
-    #[doc(hidden)]
     pub fn share_address_limit(&self, limit: &mut AddressLimit) {
         *limit = self.address_limit.get_or_init(|| limit.clone()).clone();
     }
 
-    #[doc(hidden)]
+    /// What the crawl has done lately.
     pub fn activity(&self) -> &Activity {
         &self.activity
     }
 
-    #[doc(hidden)]
+    /// Steers the running crawl.
     pub fn control(&self) -> &Control {
         &self.control
     }
 
     /// Writes an event to the process log and the job's log.
-    #[doc(hidden)]
     pub fn say(&self, job: &str, at_ms: u64, text: String) {
         tracing::info!(job, "{text}");
         self.log.say(at_ms, text);
@@ -120,7 +115,7 @@ impl Watch {
 
     /// Warns once, on the terminal and in the job's log.
     pub(crate) fn warn(&self, topic: &'static str, job: &str, at_ms: u64, mut text: String) {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.warned.lock();
         let warned = warned.entry(topic).or_default();
         if warned.len() > MAX_WARNINGS || !warned.insert(text.clone()) {
             return;
@@ -138,9 +133,8 @@ impl Watch {
     }
 
     /// One of this run's warnings about seeds.
-    #[doc(hidden)]
     pub fn seed_warning(&self) -> Option<String> {
-        let warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let warned = self.warned.lock();
         warned.get("seeds")?.iter().min().map(|text| text.replace(char::is_control, ""))
     }
 
@@ -153,9 +147,8 @@ impl Watch {
     }
 
     /// Queues a message for the terminal.
-    #[doc(hidden)]
     pub fn notify(&self, text: String) {
-        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notices = self.notices.lock();
         if notices.len() < MAX_NOTICES {
             notices.push(text);
         }
@@ -164,7 +157,7 @@ impl Watch {
 
     /// Removes and returns the messages for the user: warnings, bad lines of a seed file, added seeds.
     pub fn take_notices(&self) -> Vec<String> {
-        std::mem::take(&mut self.notices.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.notices.lock())
     }
 
     /// Waits until [`Watch::take_notices`] may have something new.
@@ -173,7 +166,6 @@ impl Watch {
     }
 
     /// URLs read so far while a seed file is being queued; otherwise 0.
-    #[doc(hidden)]
     pub fn seeds_read(&self) -> u64 {
         self.seeds_read.load(Relaxed)
     }
@@ -191,25 +183,23 @@ impl Watch {
     }
 
     /// For a job that need not be opened, because its sinks have all records.
-    #[doc(hidden)]
     pub fn set_closed_sinks(&self, sinks: Vec<SinkStatus>) {
         let _ = self.closed_sinks.set(sinks);
     }
 
     /// Once an embedded crawl has returned: whether its result is complete, and what it lacks.
     pub fn completeness(&self) -> ShortfallList {
-        self.completeness.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.completeness.lock().clone()
     }
 
     /// What it leaves out without being incomplete.
-    #[doc(hidden)]
     pub fn omissions(&self) -> Omissions {
-        self.omissions.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.omissions.lock().clone()
     }
 
     pub(crate) fn set_completeness(&self, omissions: Omissions, list: ShortfallList) {
-        *self.omissions.lock().unwrap_or_else(PoisonError::into_inner) = omissions;
-        *self.completeness.lock().unwrap_or_else(PoisonError::into_inner) = list;
+        *self.omissions.lock() = omissions;
+        *self.completeness.lock() = list;
     }
 
     /// The size of the spool in bytes.
@@ -218,27 +208,26 @@ impl Watch {
     }
 
     /// See [`Progress::files_complete`].
-    #[doc(hidden)]
     pub fn files_complete(&self) -> bool {
         self.delivery().is_some_and(|progress| progress.files_complete())
     }
 
     fn delivery(&self) -> Option<Progress> {
-        self.delivery.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.delivery.lock().clone()
     }
 
     pub(crate) fn set_delivery(&self, progress: Progress) {
-        *self.delivery.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
+        *self.delivery.lock() = Some(progress);
     }
 
     /// The job's counters, at most about a second old.
     pub fn counters(&self) -> Counters {
-        *self.counters.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.counters.lock()
     }
 
     /// One line for each of up to `limit` hosts, the busiest first.
     pub fn hosts(&self, limit: usize) -> Vec<String> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).iter().take(limit).cloned().collect()
+        self.hosts.lock().iter().take(limit).cloned().collect()
     }
 
     /// Waits for the counters that the previous run ended with. Never returns for a new job.
@@ -262,30 +251,28 @@ impl Watch {
         if self.shard.is_none() {
             self.activity.counters(&counters);
         }
-        *self.counters.lock().unwrap_or_else(PoisonError::into_inner) = counters;
+        *self.counters.lock() = counters;
     }
 
     /// What has limited the rate in the last seconds, such as `the disk`.
-    #[doc(hidden)]
     pub fn bottleneck(&self) -> Option<String> {
-        self.bottleneck.lock().unwrap_or_else(PoisonError::into_inner).map(|cause| cause.to_string())
+        self.bottleneck.lock().map(|cause| cause.to_string())
     }
 
     pub(crate) fn set_bottleneck(&self, cause: Option<Bottleneck>) {
-        *self.bottleneck.lock().unwrap_or_else(PoisonError::into_inner) = cause;
+        *self.bottleneck.lock() = cause;
     }
 
     /// If only hosts remain that have never answered: their number and the time left.
-    #[doc(hidden)]
     pub fn tail(&self) -> Option<String> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner).map(|tail| tail.to_string())
+        self.tail.lock().map(|tail| tail.to_string())
     }
 
     pub(crate) fn set_tail(&self, tail: Option<Tail>) {
-        *self.tail.lock().unwrap_or_else(PoisonError::into_inner) = tail;
+        *self.tail.lock() = tail;
     }
 
     pub(crate) fn set_hosts(&self, hosts: Vec<String>) {
-        *self.hosts.lock().unwrap_or_else(PoisonError::into_inner) = hosts;
+        *self.hosts.lock() = hosts;
     }
 }

@@ -73,7 +73,6 @@ pub fn decode<'a>(body: &'a [u8], hints: CharsetHints<'_>) -> Decoded<'a> {
 
 impl Decoded<'_> {
     /// The note for a document that was not read in the encoding of its `header`.
-    #[doc(hidden)]
     pub fn correction(&self, header: Option<&str>) -> Option<String> {
         if matches!(self.source, CharsetSource::Header | CharsetSource::Bom) {
             return None;

@@ -7,21 +7,19 @@
 use std::{
     collections::HashSet,
     num::NonZeroUsize,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::Url;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
     SuspectedTrap, TrapKind, TrapRules,
     content::{Sample, Volatile},
-    filters, pattern, shape, signature,
-    signature::Reader,
+    filters, pattern, shape,
+    signature::{self, Reader},
     suspect,
 };
 use crate::url::host_key;
@@ -209,7 +207,7 @@ impl Detector {
             self.seen(host, mark(page.url.as_str()));
         }
 
-        let counters = &mut self.state().counters;
+        let counters = &mut self.state.lock().counters;
         if let Some(key) = key {
             let counter = counters.get_or_insert_mut(key, Counter::default);
             counter.pages = counter.pages.saturating_add(1);
@@ -296,7 +294,7 @@ impl Detector {
             return (None, false);
         }
 
-        let volatile = self.state().volatile.get(&host).cloned().unwrap_or_default();
+        let volatile = self.state.lock().volatile.get(&host).cloned().unwrap_or_default();
         let reader = Reader::new(page.url, volatile);
         let is_duplicate = has_known_title && self.seen(host, reader.whole(page.content));
         // A tracking pixel must not keep a growing path alive.
@@ -321,13 +319,13 @@ impl Detector {
 
     /// Whether the page that was just observed should be fetched again for [`Self::compare`]. It says so once.
     pub fn wants_second_fetch(&self, url: &Url) -> bool {
-        self.state().unannounced.pop(&xxh3_64(url.as_str().as_bytes())).is_some()
+        self.state.lock().unannounced.pop(&xxh3_64(url.as_str().as_bytes())).is_some()
     }
 
     /// Learns from the second fetch of a page what is volatile on its host.
     pub fn compare(&self, url: &Url, html: &str) {
         let second = Sample::of(html);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(first) = state.samples.pop(&xxh3_64(url.as_str().as_bytes())) {
             let host = xxh3_64(host_key(url).as_bytes());
             state.volatile.get_or_insert_mut(host, Volatile::default).learn(&first, &second);
@@ -336,7 +334,7 @@ impl Detector {
 
     /// Counts a page that leads on, and may be new only in what is volatile.
     fn count_suspect(&self, page: &Page<'_>, key: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let counter = state.counters.get_or_insert_mut(key, Counter::default);
         counter.suspects = counter.suspects.saturating_add(1);
         // A clock may not tick between two fetches, so a growing pattern is sampled again.
@@ -387,7 +385,7 @@ impl Detector {
     /// Records a content hash of a host and returns whether it was there already.
     fn seen(&self, host: u64, content: u64) -> bool {
         let (hash, at) = slot(host, content);
-        let slots = &mut self.state().contents[at..at + 2];
+        let slots = &mut self.state.lock().contents[at..at + 2];
         let seen = slots.contains(&hash);
         if slots[0] != hash {
             slots[1] = std::mem::replace(&mut slots[0], hash);
@@ -397,14 +395,10 @@ impl Detector {
 
     fn has_seen(&self, host: u64, content: u64) -> bool {
         let (hash, at) = slot(host, content);
-        self.state().contents[at..at + 2].contains(&hash)
+        self.state.lock().contents[at..at + 2].contains(&hash)
     }
 
     fn counter(&self, key: u64) -> Counter {
-        self.state().counters.peek(&key).copied().unwrap_or_default()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().counters.peek(&key).copied().unwrap_or_default()
     }
 }

@@ -45,7 +45,6 @@ impl Default for CanonicalRules {
 
 impl CanonicalRules {
     /// The rules for the options `--keep-tracking` and `--sort-query`.
-    #[doc(hidden)]
     pub fn for_options(keep_tracking: bool, sort_query: bool) -> Self {
         Self {
             strip_session_ids: !keep_tracking,

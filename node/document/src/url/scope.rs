@@ -197,7 +197,6 @@ impl Scope {
     }
 
     /// Checks a canonical URL as if the seeds of `more` were seeds of this scope too.
-    #[doc(hidden)]
     pub fn check_with(&self, url: &Url, more: Option<&SeedIndex>) -> Verdict {
         if !matches!(url.scheme(), "http" | "https") {
             return Verdict::Out(OutReason::Scheme);
@@ -216,7 +215,6 @@ impl Scope {
     }
 
     /// Whether an exclude pattern matches, wherever the URL is.
-    #[doc(hidden)]
     pub fn is_excluded(&self, url: &Url) -> bool {
         self.exclude.as_ref().is_some_and(|patterns| patterns.is_match_decoded(url))
     }

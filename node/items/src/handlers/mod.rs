@@ -2,14 +2,11 @@
 
 mod worker;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, OnceLock, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::OnceLock, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use dolomedes_rules::{Answer, Call, DEFAULT_HANDLER, RuleSet};
+use parking_lot::Mutex;
 use tokio::{runtime::Runtime, sync::Semaphore, time::timeout};
 
 pub use self::worker::{COMMAND, supervise};
@@ -164,7 +161,7 @@ impl Handler {
     /// The caller holds a slot.
     async fn worker(&self) -> anyhow::Result<Worker> {
         loop {
-            let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+            let idle = self.idle.lock().pop();
             let Some(mut worker) = idle else { break };
             if worker.used_at.elapsed() < MAX_IDLE && !worker.has_ended().await {
                 return Ok(worker);
@@ -176,6 +173,6 @@ impl Handler {
     }
 
     fn release(&self, worker: Worker) {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(worker);
+        self.idle.lock().push(worker);
     }
 }

@@ -203,15 +203,7 @@ pub struct RobotsFlags {
 
 impl PageRecord {
     /// Serialises the record, without a trailing newline.
-    pub fn to_line(&self) -> serde_json::Result<Vec<u8>> {
-        let mut line = Vec::with_capacity(1024);
-        serde_json::to_writer(&mut line, self)?;
-        Ok(line)
-    }
-
-    /// As [`Self::to_line`], with optional keys.
-    #[doc(hidden)]
-    pub fn to_line_with(&self, optional: &OptionalKeys) -> serde_json::Result<Vec<u8>> {
+    pub fn to_line(&self, optional: &OptionalKeys) -> serde_json::Result<Vec<u8>> {
         #[derive(Serialize)]
         struct Both<'a> {
             #[serde(flatten)]
@@ -243,7 +235,7 @@ mod tests {
             timings: Timings { total: Some(millis(Duration::from_nanos(1_234_567))), ..Timings::default() },
             ..PageRecord::default()
         };
-        let line = record.to_line().unwrap();
+        let line = record.to_line(&Default::default()).unwrap();
         assert!(!line.contains(&b'\n'));
         let value: serde_json::Value = serde_json::from_slice(&line).unwrap();
         for key in [

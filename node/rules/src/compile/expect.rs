@@ -15,7 +15,6 @@ impl Scope {
         }
         let Some(yaml) = rule.get("expect") else { return Ok(expect) };
         yaml.check_keys(&["page", "total", "items", "filled"])?;
-        self.findings.borrow_mut().needs_version_4 = true;
         if let Some(page) = yaml.get("page") {
             expect.page = non_empty(self.sources(page, &[])?, page)?;
         }

@@ -19,7 +19,6 @@ impl Scope {
             &["each", "within", "call", "keep-failed"],
             "cannot be next to `extract`, which gives one item for a page; move it to another rule",
         )?;
-        self.findings.borrow_mut().needs_version_6 = true;
         Ok(Some(extract))
     }
 

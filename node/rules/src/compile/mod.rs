@@ -39,12 +39,29 @@ const FIELD_KEYS: &[&str] = &[
     "type", "all", "required", "default", "trim", "locale", "format", "fields", "template", "then",
     "download", "replace", "year", "emit", "carried",
 ];
-/// The keys of a rule or field that need cluster version 4. A rule's `emit` is older.
-const NEWEST_RULE_KEYS: &[&str] = &["read", "unzip", "keep-failed", "call", "callbacks"];
-const NEWEST_FIELD_KEYS: &[&str] = &["replace", "year", "emit", "carried"];
-const RULE_KEYS: &[&str] = &["name", "match", "each", "fields", "follow", "namespaces", "locale"];
-/// The keys of a rule that need cluster version 3 or later.
-const NEWER_RULE_KEYS: &[&str] = &["within", "when", "emit", "key", "paginate", "render", "steps", "expect"];
+const RULE_KEYS: &[&str] = &[
+    "name",
+    "match",
+    "each",
+    "fields",
+    "follow",
+    "namespaces",
+    "locale",
+    "within",
+    "when",
+    "emit",
+    "key",
+    "paginate",
+    "render",
+    "steps",
+    "expect",
+    "read",
+    "unzip",
+    "keep-failed",
+    "call",
+    "callbacks",
+    "extract",
+];
 /// Of one object and those around it. Each field's templates can name all fields above it.
 const MAX_FIELDS: usize = 2_000 + PAGE_NAMES.len();
 /// Each is copied for every item.
@@ -70,14 +87,9 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     let (_, bound) = Bound::split(text);
     scope.args = Rc::new(scope.args(&file, &bound)?);
     scope.files = Rc::new(bound.files);
-    if file.get("args").or(file.get("requests")).is_some() {
-        scope.needs_version_4();
-    }
-    scope.extended_if(file.get("start").or(file.get("sitemaps")).is_some());
     let mut excluded = Filter::default();
     for pattern in file.list_at("exclude")? {
         excluded.urls.push(pattern.compile(|text| scope.patterns.compile(&generalize(text)))?);
-        scope.findings.borrow_mut().needs_version_6 = true;
     }
     let names = PAGE_NAMES.map(str::to_owned);
     let mut start = scope.with_names(&names[..2]).starts(file.list_at("start")?)?;
@@ -95,22 +107,12 @@ pub(super) fn rule_set(text: &str) -> Result<RuleSet> {
     }
     let (mut findings, follow_only) = (scope.findings.take(), file.flag_at("follow-only")?.unwrap_or(false));
     names::resolve(&mut findings, &mut rules, &mut start, follow_only)?;
-    let Findings { warnings, is_extended, needs_version_4, needs_version_6, headers, uses_today, .. } =
-        findings;
+    let Findings { warnings, headers, uses_today, .. } = findings;
     Ok(RuleSet {
         requests: call::requests(file.list_at("requests")?, &rules)?,
         rules,
         start,
         warnings,
-        cluster_version: if needs_version_6 {
-            6
-        } else if needs_version_4 || !headers.is_empty() {
-            4
-        } else if is_extended {
-            3
-        } else {
-            2
-        },
         follow_only,
         excluded,
         sitemaps: file.flag_at("sitemaps")?,
@@ -148,9 +150,6 @@ struct Scope {
 #[derive(Default)]
 struct Findings {
     warnings: Vec<String>,
-    is_extended: bool,
-    needs_version_4: bool,
-    needs_version_6: bool,
     uses_today: bool,
     has_call: bool,
     headers: BTreeSet<String>,
@@ -165,18 +164,9 @@ struct Findings {
 }
 
 impl Scope {
-    fn extended_if(&self, condition: bool) {
-        self.findings.borrow_mut().is_extended |= condition;
-    }
-
-    fn needs_version_4(&self) {
-        self.findings.borrow_mut().needs_version_4 = true;
-    }
-
-    /// Takes note of a valid CSS or XPath selector.
-    fn review(&self, yaml: &Yaml, is_extended: fn(&str) -> bool) -> Result<()> {
+    /// Warns of a likely mistake in a valid CSS or XPath selector.
+    fn review(&self, yaml: &Yaml) -> Result<()> {
         let text = yaml.compile(|text| Ok(text.to_owned()))?;
-        self.extended_if(is_extended(&text));
         if skips_tbody(&text) {
             let warning = "in HTML, a row is in a `tbody` and never a child of its table; write `table tr` or `table//tr`";
             self.findings.borrow_mut().warnings.push(yaml.error(warning).to_string());
@@ -200,11 +190,7 @@ impl Scope {
     }
 
     fn rule(&self, yaml: &Yaml) -> Result<Rule> {
-        yaml.check_keys(&[RULE_KEYS, NEWER_RULE_KEYS, NEWEST_RULE_KEYS, &["extract"]].concat())?;
-        if yaml.entries().any(|(key, _)| NEWEST_RULE_KEYS.contains(&key)) {
-            self.needs_version_4();
-        }
-        self.extended_if(yaml.entries().any(|(key, _)| NEWER_RULE_KEYS.contains(&key)));
+        yaml.check_keys(RULE_KEYS)?;
         let name = yaml.string_at("name")?.ok_or_else(|| yaml.error("the rule has no name; add `name:`"))?;
         let extract = self.extract(yaml)?;
         let filter =
@@ -410,10 +396,6 @@ impl Scope {
         let fields = self.fields(yaml, &format!("{path}."), &sources)?;
         let default = yaml.get("default").map(Yaml::json);
         let all = yaml.flag_at("all")?.unwrap_or(is_list);
-        self.extended_if(["template", "then", "download"].iter().any(|key| yaml.get(key).is_some()));
-        if yaml.entries().any(|(key, _)| NEWEST_FIELD_KEYS.contains(&key)) {
-            self.needs_version_4();
-        }
         let mut template =
             yaml.get("template").map(|it| self.template(it, Ok(it.compile(Template::value)?))).transpose()?;
         let carried = yaml.string_at("carried")?;
@@ -457,7 +439,6 @@ impl Scope {
                 .error("`download` applies only to a rule's own fields of `type: url`; move or change it"));
         }
         let kind = kind.or(download.then_some(Type::Url));
-        self.extended_if(matches!(kind, Some(Type::Boolean | Type::Text | Type::Markdown)));
         if kind != Some(Type::Date) {
             forbid(yaml, &["format", "year"], "applies only to dates; add `type: date`")?;
         }
@@ -521,7 +502,6 @@ impl Scope {
     fn selectors(&self, yaml: &Yaml) -> Result<Vec<Source>> {
         let outer = self.own_selectors(yaml)?;
         let Some(inside) = yaml.get("inside") else { return Ok(outer) };
-        self.needs_version_4();
         inside.check_keys(&["css", "xpath", "json", "attr", "inside"])?;
         let inner = non_empty(self.selectors(inside)?, inside)?.into_iter().map(|source| source.selector);
         let inner: std::sync::Arc<[_]> = inner.collect();
@@ -538,7 +518,7 @@ impl Scope {
         let mut selectors: Vec<Box<dyn Selector>> = Vec::new();
         for css in yaml.list_at("css")? {
             selectors.push(Box::new(css.compile(Css::compile)?));
-            self.review(css, Css::is_extended)?;
+            self.review(css)?;
         }
         for xpath in yaml.list_at("xpath")? {
             let compile = |text: &str| {
@@ -546,7 +526,7 @@ impl Scope {
                     .map_err(|error| error.to_string())
             };
             selectors.push(Box::new(xpath.compile(compile)?));
-            self.review(xpath, |text| text.contains("re:test"))?;
+            self.review(xpath)?;
         }
         let paths: Vec<_> = yaml
             .list_at("json")?
@@ -578,7 +558,6 @@ impl Scope {
             }
             let containers =
                 Box::new(Css::compile(&reply_selector(&text)).map_err(|error| yaml.error(error))?);
-            self.extended_if(true);
             self.findings.borrow_mut().replies.push(text);
             return Ok(vec![source(Box::new(EmbeddedJson { containers, paths }))]);
         }
@@ -588,7 +567,6 @@ impl Scope {
                 &["css", "xpath", "attr"],
                 "cannot be next to `json-ld`; use `first-of` for a fallback",
             )?;
-            self.extended_if(true);
             let name = |text: &str| Ok(text.rsplit(['/', ':', '#']).next().unwrap_or(text).to_owned());
             let types = types.list()?.iter().map(|it| it.compile(name)).collect::<Result<_>>()?;
             return Ok(vec![source(Box::new(JsonLd { types, paths }))]);

@@ -22,9 +22,6 @@ impl Scope {
     ) -> Result<Template> {
         let template =
             compiled.and_then(|it| it.check_names(&self.names).map(|()| it)).map_err(|it| yaml.error(it))?;
-        if template.usage.has_date_filter {
-            self.needs_version_4();
-        }
         // A field may have the name of a global.
         let is_global = |name: &str| {
             self.names.iter().filter(|it| *it == name).count() == 1
@@ -36,7 +33,6 @@ impl Scope {
                     self.findings.borrow_mut().carried_uses.push((name.into(), yaml.error("")))
                 }
                 ["today", ..] if is_global("today") => {
-                    self.needs_version_4();
                     self.findings.borrow_mut().uses_today = true;
                 }
                 ["args", name, ..] if is_global("args") && self.args.get(name).is_none() => {

@@ -20,9 +20,6 @@ impl Scope {
             return Err(rule.error(format!("the rule has over {MAX_STEPS} steps; remove some")));
         }
         let steps = steps.iter().map(step).collect::<Result<Vec<_>>>()?;
-        if steps.iter().any(|step| matches!(step, Step::Sleep(_))) {
-            self.needs_version_4();
-        }
         let needs_browser = !steps.is_empty() || !replies.is_empty();
         let checked = |yaml: &Yaml| match mode(yaml)? {
             RenderMode::Never if needs_browser => {

@@ -24,7 +24,6 @@ impl Scope {
             let reason = "cannot be next to `url` or `submit`; make it a field, and use that in the URL";
             forbid(yaml, &["css", "xpath", "json-ld", "attr", "regex"], reason)?;
             yaml.check_keys(&[&["url", "submit", "when", "carry"], PLAN_KEYS].concat())?;
-            self.extended_if(true);
             match (yaml.get("url"), yaml.get("submit")) {
                 (Some(url), None) => Target::Url(scope.url(url)?),
                 (_, form) => {
@@ -37,7 +36,6 @@ impl Scope {
             const OPTIONS: &[&str] =
                 &["priority", "param", "in", "when", "method", "headers", "form", "rule", "carry"];
             let sources = non_empty(self.sources(yaml, OPTIONS)?, yaml)?;
-            self.extended_if(yaml.entries().any(|(key, _)| OPTIONS[2..].contains(&key)));
             match parameter(yaml)? {
                 Some(parameter) => {
                     forbid(
@@ -90,7 +88,6 @@ impl Scope {
                 return Err(yaml.error(format!("the header `{name}` cannot be set; remove it")));
             }
         }
-        self.extended_if(yaml.get("priority").is_some_and(|priority| priority.json().is_string()));
         let priority = yaml.integer_at("priority", 0..=MAX_PRIORITY)?;
         Ok(Plan {
             method,
@@ -142,10 +139,7 @@ impl Scope {
     }
 
     pub(super) fn paginate(&self, yaml: &Yaml) -> Result<Paginate> {
-        const NEWER_KEYS: &[&str] = &["link", "total", "pages"];
-        yaml.check_keys(&[&["param", "url", "in", "start", "step", "max"], NEWER_KEYS].concat())?;
-        self.findings.borrow_mut().needs_version_4 |=
-            yaml.entries().any(|(key, _)| NEWER_KEYS.contains(&key));
+        yaml.check_keys(&["param", "url", "in", "start", "step", "max", "link", "total", "pages"])?;
         let relation = yaml.compile_at("link", |text| match text.trim().to_ascii_lowercase() {
             known if RELATIONS.contains(&&*known) => Ok(known),
             _ => Err(unknown("relation", text, RELATIONS)),

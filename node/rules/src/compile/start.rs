@@ -142,7 +142,6 @@ impl Scope {
         forbid(yaml, &["column"], "names a column of a file; add `csv:`")?;
         if let Some(list) = self.expression_at(yaml, "each")? {
             forbid(yaml, &["from", "to", "step"], "cannot be next to `each`; remove one")?;
-            self.needs_version_4();
             return Ok(Values::Computed(list));
         }
         let to = yaml.get("to").ok_or_else(|| yaml.error("the range has no end; add `to`"))?;
@@ -152,9 +151,6 @@ impl Scope {
                 .ok_or_else(|| step.error("`step` must be a positive number, or a time such as `1 month`"))?,
             None => Step::Integer(1),
         };
-        if ["from", "to", "step"].iter().any(|key| yaml.integer_at(key, i64::MIN..=i64::MAX).is_err()) {
-            self.needs_version_4();
-        }
         let range = Values::Range { from, to: self.end(to)?, step };
         let is_fixed = !yaml.json().to_string().contains("today");
         if self.first_values(&range, work).map_err(|cause| yaml.error(cause))?.is_empty() && is_fixed {
@@ -174,7 +170,6 @@ impl Scope {
 
     /// The rows of a CSV file, or the cells of one of its columns.
     fn rows(&self, yaml: &Yaml, name: &str, work: &Budget, memory: &Budget) -> Result<Vec<Value>> {
-        self.needs_version_4();
         let text = self.files.get(name).ok_or_else(|| {
             yaml.error(format!(
                 "`{name}` is read only for a rule file that is given by its path; pass --rules FILE"

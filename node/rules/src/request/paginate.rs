@@ -266,7 +266,6 @@ impl Paginate {
 
 impl RuleSet {
     /// The request for the page behind a numbered page that has no entries; see [`Paging::is_probe`].
-    #[doc(hidden)]
     pub fn probe_after(&self, url: &url::Url, request: &Request) -> Option<Planned> {
         let state = request.paging.clone().filter(|state| !state.is_probe && state.total.is_none())?;
         let paginate = self.rules.iter().find(|rule| rule.name == state.rule)?.paginate.as_ref()?;

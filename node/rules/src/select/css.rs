@@ -37,11 +37,6 @@ enum Target {
 }
 
 impl Css {
-    /// Whether the selector needs cluster version 3.
-    pub(crate) fn is_extended(text: &str) -> bool {
-        super::pseudo::rewrite(text).is_ok_and(|rewritten| rewritten.is_some())
-    }
-
     pub(crate) fn compile(text: &str) -> Result<Self, String> {
         let commas = structure(text)?.into_iter().filter(|&(_, c, depth)| c == ',' && depth == 0);
         let (mut parts, mut start) = (Vec::new(), 0);

@@ -168,15 +168,15 @@ fn the_selectors_of_scrapy_work() {
 }
 
 #[test]
-fn new_syntax_and_likely_mistakes_are_noticed() {
-    for (link, warnings, version) in [
-        ("css: 'table.a[id=\"x y\"] > tr a'", 1, 2),
-        ("xpath: '//table[@id]/tr/td'", 1, 2),
-        ("css: 'table > tbody > tr, .table > tr, table > track'", 0, 2),
-        ("css: a, priority: '7'", 0, 3),
-        ("css: 'a:contains(b)'", 0, 3),
+fn likely_mistakes_are_noticed() {
+    for (link, warnings) in [
+        ("css: 'table.a[id=\"x y\"] > tr a'", 1),
+        ("xpath: '//table[@id]/tr/td'", 1),
+        ("css: 'table > tbody > tr, .table > tr, table > track'", 0),
+        ("css: a, priority: '7'", 0),
+        ("css: 'a:contains(b)'", 0),
     ] {
         let rules = RuleSet::parse(&format!("rules: [{{name: r, follow: {{{link}}}}}]")).unwrap();
-        assert_eq!((rules.warnings().len(), rules.cluster_version()), (warnings, version), "{link}");
+        assert_eq!(rules.warnings().len(), warnings, "{link}");
     }
 }

@@ -71,5 +71,4 @@ fn a_carried_field_has_the_type_of_its_origin_and_a_helper_has_no_column() {
         json!(rules.item_types()),
         json!({"b": [{"name": "price", "value": "number", "list": false}]})
     );
-    assert_eq!(rules.cluster_version(), 4);
 }

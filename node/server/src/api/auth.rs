@@ -2,11 +2,7 @@
 //! listed as open needs credentials. Tokens are looked up on the leader of group 0 and cached for a second, so
 //! revocation is prompt and most calls need no extra round trip.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use axum::{
     extract::{Request, State},
@@ -21,6 +17,7 @@ use dolomedes_raft::{
     cluster::{ClusterNode, META},
     command,
 };
+use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::Instant};
 use tonic::Status;
 
@@ -166,11 +163,11 @@ impl Authenticator {
     /// Revalidates a cached token, which stays valid unless the leader rejects it.
     async fn confirm(self: &Arc<Self>, hash: [u8; 32], role: Role) -> Result<Role, Status> {
         let Ok(turn) = self.confirmations.clone().try_acquire_owned() else { return Ok(role) };
-        self.known().entry(hash).and_modify(|known| known.asking = true);
+        self.known.lock().entry(hash).and_modify(|known| known.asking = true);
         let gate = self.clone();
         let asking = tokio::spawn(async move {
             let result = gate.validate(hash, true).await;
-            gate.known().entry(hash).and_modify(|known| known.asking = false);
+            gate.known.lock().entry(hash).and_modify(|known| known.asking = false);
             drop(turn);
             result
         });
@@ -186,19 +183,19 @@ impl Authenticator {
     /// that rejection is newer.
     async fn validate(&self, hash: [u8; 32], known: bool) -> Result<Role, Status> {
         if let Some(role) = self.fetch_role(hash).await? {
-            if !known || self.known().contains_key(&hash) {
+            if !known || self.known.lock().contains_key(&hash) {
                 self.cache(hash, role);
             }
             return Ok(role);
         }
-        self.known().remove(&hash);
+        self.known.lock().remove(&hash);
         Err(refused())
     }
 
     /// Checks the cache. Only one caller per [`FRESH`] period is asked to revalidate.
     fn check_cache(&self, hash: [u8; 32]) -> TokenLookup {
         let now = Instant::now();
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let Some(found) = known.get_mut(&hash).filter(|found| now - found.confirmed < STALE) else {
             return TokenLookup::Missing;
         };
@@ -227,17 +224,13 @@ impl Authenticator {
 
     fn cache(&self, hash: [u8; 32], role: Role) {
         let now = Instant::now();
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if known.len() >= MAX_KNOWN {
             known.retain(|_, known| now - known.confirmed < FRESH);
         }
         if known.len() < MAX_KNOWN {
             known.insert(hash, CachedToken { role, confirmed: now, asked: now, asking: false });
         }
-    }
-
-    fn known(&self) -> MutexGuard<'_, HashMap<[u8; 32], CachedToken>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

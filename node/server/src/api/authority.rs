@@ -5,7 +5,7 @@ mod certificates;
 mod driver;
 mod record;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dolomedes_netproto::{
@@ -13,29 +13,23 @@ use dolomedes_netproto::{
         MutualTls, Security,
         identity::{ClusterCa, fingerprint_of},
     },
-    wire::v1::{
-        self, CaPhase,
-        authority_client::AuthorityClient,
-        authority_server::{self},
-    },
+    wire::v1::{self, CaPhase, authority_client::AuthorityClient, authority_server},
 };
 use dolomedes_raft::{
     cluster::META,
-    command::{Extension, Reply, SetAuthority},
+    command::{Command, Reply, SetAuthority},
     group::Group,
     machine::read::{NodeInfo, State},
 };
+use parking_lot::Mutex;
 use tonic::{Request, Status};
 
 use self::{
     driver::Progress,
     record::{MAX_GENERATIONS, Record},
 };
-use super::{Answer, Api, read, refused, submit, there, tokens, unexpected};
+use super::{Answer, Api, read, submit, there, tokens, unexpected};
 use crate::keys::Authority;
-
-/// The cluster version that introduced rotation.
-const SINCE: u32 = 3;
 
 /// Both services. `None` in an insecure cluster.
 #[derive(Clone)]
@@ -139,7 +133,6 @@ impl authority_server::Authority for AuthorityService {
 
     async fn rotate_ca(&self, request: Request<v1::RotateCaRequest>) -> Answer<v1::CaStatus> {
         let rotation = self.rotation()?;
-        rotation.api.rpc.require(SINCE, "rotating the CA").await?;
         let here = |group, request| async move {
             rotation.rotate(&group, request).await?;
             rotation.status(&group).await
@@ -216,9 +209,11 @@ impl Rotation {
 
     /// Stores the record of `view`, unless another revision was stored since it was read.
     async fn write(&self, group: &Group, view: &View) -> Result<(), Status> {
-        let set = Extension::SetAuthority(SetAuthority::new(view.revision, view.record.to_bytes().into()));
-        let command = set.to_command(self.api.node.cluster_version()).map_err(|refusal| refused(&refusal))?;
-        match submit(group, command, None).await? {
+        let set = Command::SetAuthority(SetAuthority {
+            expect: view.revision,
+            value: view.record.to_bytes().into(),
+        });
+        match submit(group, set, None).await? {
             Reply::Checkpoint { written: true, .. } => {
                 tracing::info!(phase = view.record.phase().as_str_name(), "CA rotation updated");
                 Ok(())

@@ -7,11 +7,7 @@ use std::{
 
 use dolomedes_netproto::wire::v1::{self, cluster_client::ClusterClient, cluster_server::Cluster};
 use dolomedes_raft::{
-    cluster::{
-        ClusterNode, META,
-        plan::GroupState,
-        worker::{self, is_worker},
-    },
+    cluster::{ClusterNode, META, plan::GroupState, worker::is_worker},
     command::{Command, DesiredState, Enrolled, Reply},
     group::Group,
     machine::read::NodeInfo,
@@ -19,7 +15,7 @@ use dolomedes_raft::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Api, Role, read, roles, submit, there, tokens, unexpected};
+use super::{Answer, Api, Role, read, submit, there, tokens, unexpected};
 use crate::results::requeue;
 
 /// How long a call waits for the first round of a new controller.
@@ -57,7 +53,8 @@ impl Cluster for ClusterService {
                     .map(|(number, state)| describe_group(*number, state, &members))
                     .collect(),
                 answered_by: node.number(),
-                cluster_version: version::of_cluster(nodes.iter().map(|info| &info.version)),
+                cluster_version: version::of_cluster(nodes.iter().map(|info| &info.version))
+                    .max(node.cluster_version()),
             })
         };
         self.0.rpc.serve(META, request, here, there!(ClusterClient.status)).await
@@ -72,9 +69,6 @@ impl Cluster for ClusterService {
             let mut token = None;
             if let Some(authority) = &authority {
                 token = Some(tokens::check_enrolment(&group, authority, &request, uuid).await?);
-            }
-            if is_worker(&request.version) {
-                self.0.rpc.require(worker::SINCE, "--worker").await?;
             }
             let command =
                 Command::EnrolNode { uuid, address: request.address, version: request.version, token };
@@ -111,7 +105,6 @@ impl Cluster for ClusterService {
         request: Request<v1::CreateRoleTokenRequest>,
     ) -> Answer<v1::CreateTokenReply> {
         self.require_secure()?;
-        self.0.rpc.require(roles::SINCE, "--role").await?;
         self.0
             .rpc
             .serve(META, request, tokens::create_with_role, there!(ClusterClient.create_role_token))
@@ -132,18 +125,17 @@ impl Cluster for ClusterService {
         let here = |group: Group, request: v1::RemoveNodeRequest| async move {
             check_removable(&group, request.node).await?;
             let _turn = store.copying.turn.lock().await;
-            if let Some(copies) = store.copies().filter(|_| request.exported) {
-                copies
+            if request.exported {
+                store
+                    .copies()
                     .waive(&group, request.node)
                     .await
                     .map_err(|error| Status::unavailable(format!("{error:#}")))?;
             }
             submit(&group, Command::RemoveNode { node: request.node }, None).await?;
             if request.exported {
-                if let Some(copies) = store.copies() {
-                    // The controller repeats it.
-                    let _ = copies.end_parts(&group, request.node).await;
-                }
+                // The controller repeats it.
+                let _ = store.copies().end_parts(&group, request.node).await;
                 return Ok(v1::RemoveNodeReply { recalled: 0 });
             }
             let recalled = requeue::pages_of(store, &group, request.node).await.map_err(|error| {

@@ -5,7 +5,7 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use dolomedes_raft::{
     group::Group,
     machine::read::{Events, Feed, State},
 };
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 /// Events per read.
@@ -60,7 +61,7 @@ impl Waiter<'_> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.granted.close();
-        let mut waiting = self.feeds.waiting();
+        let mut waiting = self.feeds.waiting.lock();
         // Another call of the session may have taken it over.
         if waiting.get(&self.key).is_some_and(oneshot::Sender::is_closed) {
             waiting.remove(&self.key);
@@ -130,24 +131,16 @@ impl Feeds {
         Arc::new(Self { waiting: Mutex::default(), tail: Mutex::default(), newest: watch::Sender::new(0) })
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Up to `limit` events of `feed` from revision `from`, and the next revision. `None` on a cache miss.
     pub(super) fn since(&self, from: Revision, feed: &Feed, limit: usize) -> Option<(Vec<Event>, Revision)> {
-        self.tail().since(from, feed, limit)
+        self.tail.lock().since(from, feed, limit)
     }
 
     /// Waits for a session's grant of a lock.
     pub(super) fn grant_of(&self, session: SessionId, lock: &str) -> Waiter<'_> {
         let (sender, granted) = oneshot::channel();
         let key = (session, lock.to_owned());
-        self.waiting().insert(key.clone(), sender);
+        self.waiting.lock().insert(key.clone(), sender);
         Waiter { feeds: self, key, granted }
     }
 
@@ -190,14 +183,14 @@ impl Feeds {
 
     /// Restarts at revision `next` and wakes all waiters, since events may have been missed.
     fn begin(&self, next: Revision) {
-        *self.tail() = Tail { next, ..Tail::default() };
+        *self.tail.lock() = Tail { next, ..Tail::default() };
         self.newest.send_replace(next.saturating_sub(1));
         self.wake_all();
     }
 
     /// Makes all lock waiters read their lock again.
     fn wake_all(&self) {
-        for (_, sender) in self.waiting().drain() {
+        for (_, sender) in self.waiting.lock().drain() {
             let _ = sender.send(None);
         }
     }
@@ -212,11 +205,11 @@ impl Feeds {
                 let read = events.len();
                 for event in events {
                     if let Change::Granted { lock, session, fence } = &event.change
-                        && let Some(sender) = self.waiting().remove(&(*session, lock.clone()))
+                        && let Some(sender) = self.waiting.lock().remove(&(*session, lock.clone()))
                     {
                         let _ = sender.send(Some(*fence));
                     }
-                    self.tail().push(event);
+                    self.tail.lock().push(event);
                 }
                 if next > from {
                     self.newest.send_replace(next - 1);

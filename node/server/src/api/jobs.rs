@@ -43,11 +43,8 @@ use crate::{
     },
     results::export,
     rpc::no_job,
-    timetable,
 };
 
-/// The cluster version that introduced the AddSeeds call.
-const ADD_SEEDS_VERSION: u32 = 2;
 /// A job retains its completed messages indefinitely, so that they can be requeued if records are lost.
 const RETAIN_FOREVER_MS: u64 = u64::MAX / 4;
 /// Timeout for another node's job status.
@@ -74,8 +71,8 @@ impl JobService {
         let options = Spec::options(json).map_err(bad)?;
         self.0.supervisor.policy.check(&options).map_err(forbidden)?;
         match newest_option(&options).map_err(bad)? {
-            Some((version @ 2.., name)) => self.0.rpc.require(version, &format!("--{name}")).await,
-            _ => Ok(()),
+            Some((version, name)) => self.0.rpc.require(version, &format!("--{name}")).await,
+            None => Ok(()),
         }
     }
 
@@ -83,7 +80,7 @@ impl JobService {
     async fn default_copies(&self, config: &CrawlConfig) -> Result<Option<u32>, Status> {
         let rules =
             config.extract.rules.clone().and_then(|text| dolomedes_items::RuleVersion::parse(text).ok());
-        if self.0.store.copies().is_none() || config.is_all_remote(rules.as_ref()) {
+        if config.is_all_remote(rules.as_ref()) {
             return Ok(None);
         }
         let cluster = super::cluster::ClusterService(self.0.clone());
@@ -134,12 +131,10 @@ impl JobsApi for JobService {
     async fn add_seeds(&self, request: Request<v1::AddSeedsRequest>) -> Answer<v1::AddSeedsReply> {
         let group = self.group_of(&request.get_ref().name);
         shards::require_whole(&request.get_ref().name)?;
-        self.0.rpc.require(ADD_SEEDS_VERSION, "--seeds").await?;
         if let Some(definition) = &request.get_ref().definition {
             self.require_options(&definition.options).await?;
         }
-        let as_written = self.0.node.cluster_version() >= dolomedes_raft::command::rounds::SINCE;
-        let here = |group, request| seeds::add(self, group, request, as_written);
+        let here = |group, request| seeds::add(self, group, request);
         self.0.rpc.serve(group, request, here, there!(JobsClient.add_seeds)).await
     }
 
@@ -229,7 +224,6 @@ impl JobsApi for JobService {
 
     async fn delete_job(&self, request: Request<v1::DeleteJobRequest>) -> Answer<v1::DeleteJobReply> {
         shards::require_whole(&request.get_ref().name)?;
-        self.0.rpc.require(lifecycle::SINCE, "job delete").await?;
         let name = request.get_ref().name.clone();
         let here = |meta, request| async {
             // No record may be written after the job's checkpoints are deleted.
@@ -281,11 +275,9 @@ impl JobsApi for JobService {
     type ExportStream = ReceiverStream<Result<v1::ExportChunk, Status>>;
 
     async fn export(&self, request: Request<v1::ExportRequest>) -> Answer<Self::ExportStream> {
-        let node = self.0.store.server_for(request.get_ref().node);
-        let here = |v1::ExportRequest { name, node }| async move {
-            Ok(self.0.rpc.paced(self.0.store.export(&name, node).await?, export::chunk_bytes))
-        };
-        self.0.rpc.serve_on(node, request, here, there!(JobsClient.export, export::CHUNKS_AHEAD)).await
+        let v1::ExportRequest { name, node } = request.into_inner();
+        let chunks = self.0.store.export(&name, node).await?;
+        Ok(Response::new(self.0.rpc.paced(chunks, export::chunk_bytes)))
     }
 }
 
@@ -333,9 +325,7 @@ async fn create(
         service.0.supervisor.policy.admit(&request.name, &spec.options).map_err(forbidden)?;
         check_sinks(&config, &spec).await?;
     }
-    if service.0.node.cluster_version() >= timetable::SINCE {
-        spec.created_ms = Some(dolomedes_options::clock::wall_ms());
-    }
+    spec.created_ms = Some(dolomedes_options::clock::wall_ms());
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;
     let (name, rules) = (queue_name(&request.name), queue_rules(&config, RETAIN_FOREVER_MS));
     let create = match spec.options.shards {

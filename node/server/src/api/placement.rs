@@ -11,16 +11,13 @@ use dolomedes_raft::{
         plan::{GroupState, majority_zone},
         worker::is_worker,
     },
-    command::{
-        Extension, MAX_VOTERS,
-        placement::{SINCE, SetPlacement},
-    },
+    command::{Command, MAX_VOTERS, placement::SetPlacement},
     group::Group,
     machine::read::NodeInfo,
 };
 use tonic::{Request, Status};
 
-use super::{Answer, Api, read, refused, submit, there};
+use super::{Answer, Api, read, submit, there};
 
 pub(super) struct PlacementService(pub Api);
 
@@ -41,20 +38,19 @@ impl Placement for PlacementService {
                 return Err(Status::invalid_argument("mode must be FIXED or SPREAD, unless groups is set"));
             }
         };
-        self.0.rpc.require(SINCE, "cluster placement").await?;
         let here = |meta: Group, _| async move {
             let founders = if last_group > 0 {
                 meta.metrics().voters.into_iter().take(MAX_VOTERS).collect()
             } else {
                 Vec::new()
             };
-            let set = Extension::SetPlacement(SetPlacement {
+            let set = Command::SetPlacement(SetPlacement {
                 spread,
                 last_group,
                 founders,
                 ..SetPlacement::default()
             });
-            submit(&meta, set.to_command(SINCE).map_err(|refusal| refused(&refusal))?, None).await?;
+            submit(&meta, set, None).await?;
             self.0.node.update_groups().await.map_err(Status::unavailable)?;
             self.status(meta).await
         };

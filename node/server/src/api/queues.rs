@@ -13,11 +13,7 @@ mod wakes;
 
 use dolomedes_netproto::wire::v1::{self, queues_client::QueuesClient, queues_server::Queues};
 use dolomedes_raft::{
-    command::{
-        Command, QueueState, Reply,
-        redrive::{self, RedriveFrom},
-        shards::split_name,
-    },
+    command::{Command, QueueState, Reply, redrive::RedriveFrom, shards::split_name},
     group::Group,
 };
 use tonic::{Request, Response, Status, Streaming};
@@ -110,7 +106,7 @@ impl Queues for QueueService {
     }
 
     async fn put(&self, request: Request<v1::PutRequest>) -> Answer<v1::PutReply> {
-        let context = crate::observe::MessageContext::current(&self.0.node);
+        let context = crate::observe::MessageContext::current();
         let here = async |group, request| put::put(&group, context.attach(request), &self.0.wakes).await;
         on_leader!(self.put(request.queue), here)
     }
@@ -152,10 +148,7 @@ impl Queues for QueueService {
             }
             let queue = queue_id(&group, &request.queue).await?;
             let limit = or(request.limit.into(), u64::from(MAX_ROWS)) as u32;
-            let mut from = None;
-            if self.0.node.cluster_version() >= redrive::SINCE {
-                from = rows::redrive_start(&group, queue, &request).await?;
-            }
+            let from = rows::redrive_start(&group, queue, &request).await?;
             let command = RedriveFrom::command(queue, request.key, request.reason, limit, from);
             let reply = submit(&group, command, request.operation).await?;
             let Reply::Redriven(redriven) = reply else { return Err(unexpected(&reply)) };

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{Answer, Api, failed, jobs::queue_name, read, there};
 use crate::{
     jobs::{PREFIX, Part, job_of, spec::check_name, worker},
-    results::{copies, export, files::read_chunks, handover, holders},
+    results::{copies, export, files::read_chunks, holders},
     rpc::{Traffic, no_job},
 };
 
@@ -85,7 +85,6 @@ impl Records for RecordService {
     type HandOverStream = ReceiverStream<Result<v1::HandOverProgress, Status>>;
 
     async fn hand_over(&self, request: Request<v1::HandOverRequest>) -> Answer<Self::HandOverStream> {
-        self.0.rpc.require(handover::SINCE, "handing over records").await?;
         let here = |request: v1::HandOverRequest| async move {
             if !self.0.node.is_draining() {
                 return Err(Status::unavailable(format!("node {} is not draining", request.holder)));
@@ -100,7 +99,6 @@ impl Records for RecordService {
     }
 
     async fn receive(&self, request: Request<Streaming<v1::ReceiveRequest>>) -> Answer<v1::ReceiveReply> {
-        self.0.rpc.require(handover::SINCE, "handing over records").await?;
         // A task of its own, so that a broken connection cannot interrupt it between two steps.
         let received = tokio::spawn(self.clone().accept(request.into_inner())).await;
         received.map_err(anyhow::Error::new).flatten().map_err(given_up)?;

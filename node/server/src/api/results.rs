@@ -1,10 +1,10 @@
 //! The `Results` and `GoneItems` services: they read a job's output files on all nodes, from a cursor.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use dolomedes_netproto::wire::v1::{
-    self, gone_items_client::GoneItemsClient, gone_items_server::GoneItems, records_server::Records as _,
-    results_client::ResultsClient, results_server::Results, rounds_server::Rounds as _,
+    self, gone_items_server::GoneItems, records_server::Records as _, results_server::Results,
+    rounds_server::Rounds as _,
 };
 use futures_util::future::join_all;
 use tonic::{Code, Request, Response, Status};
@@ -13,15 +13,11 @@ use super::{
     Answer, Api, failed,
     jobs::{queue_name, rounds::RoundService},
     records::RecordService,
-    there,
 };
 use crate::{results::cursor::Cursor, rpc::no_job};
 
-const SINCE: u32 = 3;
 /// What a reply holds before the line that exceeds it.
 const REPLY_BYTES: usize = 2 << 20;
-/// A node may first wait for its last records.
-const NODE_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct ResultService(pub Api);
 
@@ -37,7 +33,6 @@ impl Api {
 #[tonic::async_trait]
 impl Results for ResultService {
     async fn read_results(&self, request: Request<v1::ReadResultsRequest>) -> Answer<v1::ReadResultsReply> {
-        self.0.rpc.require(SINCE, "reading results").await?;
         self.read(request.into_inner(), false).await
     }
 
@@ -45,16 +40,13 @@ impl Results for ResultService {
         &self,
         request: Request<v1::ReadNodeResultsRequest>,
     ) -> Answer<v1::ReadNodeResultsReply> {
-        let here = |request: v1::ReadNodeResultsRequest| self.read_here(request, false);
-        let there = there!(ResultsClient.read_node_results);
-        self.0.rpc.serve_on(self.0.store.server_for(request.get_ref().node), request, here, there).await
+        self.read_here(request.into_inner(), false).await.map(Response::new)
     }
 }
 
 #[tonic::async_trait]
 impl GoneItems for ResultService {
     async fn read_gone(&self, request: Request<v1::ReadResultsRequest>) -> Answer<v1::ReadResultsReply> {
-        self.0.rpc.require(dolomedes_raft::command::reconcile::SINCE, "reading current items").await?;
         self.read(request.into_inner(), true).await
     }
 
@@ -62,9 +54,7 @@ impl GoneItems for ResultService {
         &self,
         request: Request<v1::ReadNodeResultsRequest>,
     ) -> Answer<v1::ReadNodeResultsReply> {
-        let here = |request: v1::ReadNodeResultsRequest| self.read_here(request, true);
-        let there = there!(GoneItemsClient.read_node_gone);
-        self.0.rpc.serve_on(self.0.store.server_for(request.get_ref().node), request, here, there).await
+        self.read_here(request.into_inner(), true).await.map(Response::new)
     }
 }
 
@@ -88,31 +78,21 @@ impl ResultService {
             let request = Request::new(v1::ShowRoundRequest { name: read.name.clone() });
             missing += RoundService(self.0.clone()).show_round(request).await?.into_inner().past_results;
         }
-        let mut located =
-            if self.0.store.copies().is_some() { Some(self.0.store.locate(&read.name).await?) } else { None };
-        if let Some(located) = &mut located {
-            located.check_retention(&mut cursor, read.kind(), is_gone).await?;
-            if read.kind() == v1::ResultKind::Items
-                && located.lacks_part()
-                && self.is_repaired(&read.name).await?
-            {
-                located.accept_missing_parts();
-            }
+        let mut located = self.0.store.locate(&read.name).await?;
+        located.check_retention(&mut cursor, read.kind(), is_gone).await?;
+        if read.kind() == v1::ResultKind::Items
+            && located.lacks_part()
+            && self.is_repaired(&read.name).await?
+        {
+            located.accept_missing_parts();
         }
-        let ask = async |node| {
-            if let Some(located) = &located {
-                return (node, located.read(&read, node, is_gone).await.map(Response::new));
-            }
-            let request = Request::new(v1::ReadNodeResultsRequest { read: Some(read.clone()), node });
-            let answer = if is_gone { self.read_node_gone(request) } else { self.read_node_results(request) };
-            let answer = tokio::time::timeout(self.0.node.extend(NODE_TIMEOUT), answer).await;
-            (node, answer.unwrap_or_else(|_| Err(Status::unavailable("it does not answer"))))
-        };
+
+        let ask = async |node| (node, located.read(&read, node, is_gone).await);
         let mut reply = v1::ReadResultsReply { is_final: true, ..Default::default() };
         let (mut bytes, mut origins) = (0, BTreeSet::new());
         for (node, answer) in join_all(self.0.node.members().into_keys().map(ask)).await {
             let answer = match answer {
-                Ok(answer) => answer.into_inner(),
+                Ok(answer) => answer,
                 Err(status) if status.code() == Code::InvalidArgument => return Err(status),
                 Err(status) => {
                     reply

@@ -6,8 +6,6 @@
 use dolomedes_netproto::wire::v1::AccessRole;
 use dolomedes_raft::command::TokenHash;
 
-/// The cluster version that introduced roles.
-pub(super) const SINCE: u32 = 2;
 const MARKER_AT: usize = 24;
 
 /// What a caller may do. Each role includes those before it. The gate adds it to the extensions of a request.

@@ -17,7 +17,7 @@ use dolomedes_rpc::ext::ChangeJobRequest;
 use dolomedes_sink::sink::{merge_sinks, remove_sink};
 use serde_json::{Map, Value};
 
-use super::spec::{HISTORY_SINCE, Spec, newest_option, set_options};
+use super::spec::{Spec, format_of, set_options};
 
 /// The options that cannot be unset: sinks and exclusions are removed one by one, and the default of copies depends on the cluster.
 pub const NOT_UNSETTABLE: [&str; 3] = ["sink", "exclude", "copies"];
@@ -111,25 +111,20 @@ impl Change {
                 .notes
                 .push(format!("{unknown} is none of the seeds that `job show` lists; check its spelling"));
         }
-        change.add(seeds, HISTORY_SINCE);
+        change.add(seeds);
         if change.spec.ca != old.ca {
             let notes = vec!["the certificates change".to_owned()];
-            change
-                .add(Difference { option: "ca-file".to_owned(), notes, ..Default::default() }, HISTORY_SINCE);
+            change.add(Difference { option: "ca-file".to_owned(), notes, ..Default::default() });
         }
         change.compare_options(old)?;
 
         let spec = &mut change.spec;
-        spec.version = newest_option(&spec.options)?.map_or(1, |(version, _)| version).max(spec.version);
-        if !spec.history.is_empty() {
-            spec.version = spec.version.max(HISTORY_SINCE);
-        }
+        spec.version = format_of(&spec.options)?;
         Ok(change)
     }
 
-    fn add(&mut self, difference: Difference, since: u32) {
+    fn add(&mut self, difference: Difference) {
         if !difference.is_empty() {
-            self.since = self.since.take().max(Some((since, difference.option.clone())));
             self.differences.push(difference);
         }
     }
@@ -144,7 +139,7 @@ impl Change {
             if before.get(name) == after.get(name) {
                 continue;
             }
-            let Some((_, mut since)) = updatable().find(|(option, _)| option == name) else {
+            let Some((_, since)) = updatable().find(|(option, _)| option == name) else {
                 refused.push(format!("--{}", name.trim_end_matches("-text")));
                 continue;
             };
@@ -155,12 +150,10 @@ impl Change {
                 difference.notes.push("a secret in it changes, or the order of its values".to_owned());
             }
             let consequences = self.follow_lists(name, &old.options)?;
-            if !consequences.is_empty() {
-                since = HISTORY_SINCE;
-            }
             difference.notes.extend(consequences.into_iter().map(str::to_owned));
             difference.notes.extend(self.excluded_seed(name, old));
-            self.add(difference, since);
+            self.add(difference);
+            self.since = self.since.take().max(Some((since, name.clone())));
         }
         ensure!(
             refused.is_empty(),

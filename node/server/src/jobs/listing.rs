@@ -1,12 +1,9 @@
 //! Lists the jobs of a group for pollers: from the local replica if that is fresh, and not at all while it is unchanged.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_raft::{command::QueueState, group::SubmitError, machine::read::QueueInfo};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{Catalog, FrontierName, JobId, PREFIX};
@@ -80,7 +77,7 @@ struct Last {
 
 impl Listings {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Last>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,13 +1,10 @@
 //! Remembers the options that the node's background loops need, so that they do not read every job's spec again and again.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_options::{Cron, Keep, cron, location::NodeSelector};
 use dolomedes_raft::group::SubmitError;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{Catalog, JobId, PREFIX, Spec, job_of};
@@ -73,7 +70,7 @@ struct Entry {
 
 impl Cache {
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn retain(&self, is_listed: impl Fn(JobId) -> bool) {

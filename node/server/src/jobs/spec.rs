@@ -12,6 +12,7 @@ use dolomedes_crawl::{
 use dolomedes_document::url::canonical::CanonicalRules;
 use dolomedes_items::RuleVersion;
 use dolomedes_options::{JobOptions, document::Document, file, redact, versions};
+use dolomedes_raft::version::MIN_CLUSTER_VERSION;
 use dolomedes_raft::{command::Command, machine::read::QueueInfo};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -24,14 +25,12 @@ pub const PREFIX: &str = "job/";
 pub const WEBHOOK_PREFIX: &str = "job-webhook/";
 /// Maximum size of a job's CA certificates.
 pub const MAX_CA_BYTES: usize = 256 << 10;
-/// The cluster version from which a job can change its seeds, exclusions and sinks, and make up for lost records.
-pub(crate) const HISTORY_SINCE: u32 = 6;
 
 /// The replicated definition of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Spec {
-    /// The version of its newest option. 0.1.0 ignores unknown options, but refuses any version other than 1.
+    /// The cluster version that a node needs to run it.
     pub(super) version: u32,
     /// Start URLs, parsed.
     pub seeds: Vec<String>,
@@ -41,10 +40,9 @@ pub struct Spec {
     pub ca: String,
     /// Key of the fingerprint hash.
     pub hash_seed: u64,
-    /// In Unix milliseconds. Only from cluster version 4.
+    /// In Unix milliseconds. Jobs from before cluster version 4 have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) created_ms: Option<u64>,
-    /// This and the next field are only from cluster version [`HISTORY_SINCE`].
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub(crate) history: History,
     #[serde(default, skip_serializing_if = "Losses::is_empty")]
@@ -85,7 +83,7 @@ impl Spec {
             !config.sinks.uses_stdout(),
             "--sink - works only with `crawl`; use another sink, or `job export`"
         );
-        let version = newest_option(&options)?.map_or(1, |(version, _)| version);
+        let version = format_of(&options)?;
         let ca = without_private_keys(&ca);
         let (history, losses) = Default::default();
         Ok(Self { version, seeds, options, ca, hash_seed: random_seed()?, created_ms: None, history, losses })
@@ -165,7 +163,6 @@ impl Spec {
     pub(crate) fn default_copies(&mut self, copies: Option<u32>) {
         if self.options.copies.is_none() && copies.is_some() {
             self.options.copies = copies;
-            self.version = self.version.max(dolomedes_raft::command::requeue::SINCE);
         }
     }
 
@@ -189,7 +186,7 @@ impl Spec {
 
     /// Has `round` write every page and item again, which makes up for `losses`.
     pub(crate) fn repair_in(&mut self, round: u64, losses: Losses) {
-        self.version = self.version.max(HISTORY_SINCE);
+        self.version = self.version.max(MIN_CLUSTER_VERSION);
         self.history.write_again();
         self.history.loss_round = round;
         self.losses = losses;
@@ -223,7 +220,13 @@ pub fn set_options(options: &JobOptions) -> anyhow::Result<Map<String, Value>> {
 
 /// The cluster version and name of the newest option that is set.
 pub(crate) fn newest_option(options: &JobOptions) -> anyhow::Result<Option<(u32, String)>> {
-    Ok(set_options(options)?.into_iter().filter_map(|(name, value)| versions::of_value(name, &value)).max())
+    Ok(set_options(options)?.into_iter().filter_map(|(name, _)| Some((versions::of(&name)?, name))).max())
+}
+
+/// The [`Spec::version`] of a job with these options.
+pub(super) fn format_of(options: &JobOptions) -> anyhow::Result<u32> {
+    let newest = newest_option(options)?.map_or(0, |(version, _)| version);
+    Ok(newest.max(MIN_CLUSTER_VERSION))
 }
 
 /// Checks a job's name: it also names directories and files.
@@ -304,20 +307,6 @@ mod tests {
         let spec = Spec::new(&["http://a/".into()], Spec::options(options).unwrap(), String::new()).unwrap();
         assert_eq!(Spec::read(&spec.bytes().unwrap()).unwrap(), spec);
         serde_json::to_value(spec).unwrap()
-    }
-
-    #[test]
-    fn only_new_options_change_the_stored_format() {
-        let old = stored(r#"{"delay": "2s"}"#);
-        assert_eq!((old["version"].as_u64(), old["options"]["delay"].as_u64()), (Some(1), Some(2_000)));
-        assert!(old["options"].as_object().unwrap().keys().all(|key| versions::of(key) == Some(1)), "{old}");
-        for (http, version) in [("auto", 1), ("2", 1), ("3", 2), ("tcp", 2)] {
-            assert_eq!(stored(&format!(r#"{{"http": "{http}"}}"#))["version"], version, "{http}");
-        }
-        for options in [r#"{"traps": false}"#, r#"{"politeness-by": "ip"}"#, r#"{"credentials-host": ["a"]}"#]
-        {
-            assert_eq!(stored(options)["version"], 2, "{options}");
-        }
     }
 
     #[test]

@@ -1,8 +1,6 @@
 //! The CA as one node holds it, and the changes that a rotation makes to its files. A node can start after any prefix of
 //! those changes.
 
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
-
 use anyhow::Context as _;
 use bytes::Bytes;
 use dolomedes_netproto::peer::{
@@ -11,6 +9,7 @@ use dolomedes_netproto::peer::{
 };
 use dolomedes_raft::cluster::SecretStore;
 use dolomedes_storage::file;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::{Keys, read, remove};
 
@@ -143,16 +142,16 @@ impl Authority {
 
     fn reload(&self) -> anyhow::Result<()> {
         let files = Files::read(&self.keys)?;
-        *self.files.write().unwrap_or_else(PoisonError::into_inner) = files;
+        *self.files.write() = files;
         Ok(())
     }
 
     fn files(&self) -> RwLockReadGuard<'_, Files> {
-        self.files.read().unwrap_or_else(PoisonError::into_inner)
+        self.files.read()
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing.lock()
     }
 }
 

@@ -5,13 +5,11 @@
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1;
-use dolomedes_raft::{cluster::ClusterNode, machine::limits::PAYLOAD_BYTES};
+use dolomedes_raft::machine::limits::PAYLOAD_BYTES;
 use dolomedes_telemetry::traces;
 
 /// Long and random enough that no payload stored by an earlier release starts with it. The last byte is the version.
 const MAGIC: &[u8] = b"\xff\x9d\x41\xe7\x0b\xc2\x58\xa6\x13\xf4\x7e\x85\xd9\x2c\xb0\x6a\x01";
-/// Older nodes would deliver the prefix as part of the payload.
-const CLUSTER_VERSION: u32 = 2;
 
 /// The trace context of a Put call or stream.
 #[derive(Clone)]
@@ -22,8 +20,8 @@ pub(crate) struct MessageContext {
 
 impl MessageContext {
     /// The context of the call that this task serves.
-    pub(crate) fn current(node: &ClusterNode) -> Self {
-        let context = traces::current().filter(|_| node.cluster_version() >= CLUSTER_VERSION);
+    pub(crate) fn current() -> Self {
+        let context = traces::current();
         Self { traceparent: context.as_ref().map_or_default(traces::traceparent) }
     }
 

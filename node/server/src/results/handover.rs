@@ -1,5 +1,5 @@
-//! Moves the directory of a [`Part`] to another node, with its spool, which that node then delivers. From cluster version 4,
-//! only a part with undelivered records moves this way, and any other as a [copy](super::copies).
+//! Moves the directory of a [`Part`] to another node, with its spool, which that node then delivers. Only
+//! a part with undelivered records moves this way, and any other as a [copy](super::copies).
 //!
 //! The sender writes the part's checkpoint and puts its version in a marker file, which is copied with the rest. Once the copy is
 //! durable, the receiver makes itself the holder by compare-and-set on that version. Before a node uses a directory that has the
@@ -21,8 +21,6 @@ use tokio::{sync::mpsc, task::spawn_blocking};
 use super::{Store, files::Deliverable, holders::Holder};
 use crate::jobs::Part;
 
-/// The cluster version that introduced hand-overs.
-pub const SINCE: u32 = 3;
 /// Holds the [`Holder`] that a hand-over started from.
 const MARKER: &str = "IN_TRANSIT";
 /// Below the jobs' directory: copies that are incomplete, or are being deleted.

@@ -12,9 +12,6 @@ use dolomedes_raft::{
 use super::Store;
 use crate::jobs::{PREFIX, Part};
 
-/// The cluster version since which any node can read a checkpoint.
-const READABLE_SINCE: u32 = 2;
-
 /// The checkpoint of a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Holder {
@@ -58,9 +55,6 @@ pub(crate) fn held_by(recorded: &BTreeMap<u64, Holder>, node: u64) -> Vec<u64> {
 impl Store {
     /// Waits for a leader.
     pub(crate) async fn holder(&self, job: &str, part: Part) -> anyhow::Result<u64> {
-        if self.is_own(part) && self.node.cluster_version() < READABLE_SINCE {
-            return Ok(part.origin);
-        }
         let name = checkpoint(job, part);
         match self.jobs.frontier(META, String::new()).checkpoint(&name).await? {
             None => Ok(part.origin),

@@ -23,7 +23,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 impl Store {
     /// Waits until the files and the remote sinks have every record that is committed now.
     pub(crate) async fn item_lines(self: Arc<Self>, job: String) -> anyhow::Result<ItemLines> {
-        let copies = self.copies().context("the cluster is not upgraded")?;
+        let copies = self.copies();
         let results = self.results_of(&job).await?;
         let parts = settled_parts(&copies, &job).await?;
 

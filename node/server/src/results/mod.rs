@@ -17,7 +17,6 @@ pub(crate) mod requeue;
 mod retention;
 pub(crate) mod rollback;
 pub mod shortfalls;
-mod without_copies;
 
 use std::{path::PathBuf, sync::Arc};
 

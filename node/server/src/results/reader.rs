@@ -19,7 +19,7 @@ use super::{
     export::{self, Chunks, Input},
 };
 use crate::{
-    jobs::{FrontierName, Frontiers, PREFIX, Part, Spec, worker},
+    jobs::{FrontierName, PREFIX, Part, Spec, worker},
     rpc::{failed, no_job},
 };
 
@@ -46,14 +46,9 @@ pub(super) struct Readable {
 }
 
 impl Store {
-    /// The node that answers for the parts of `node`. With copies, any member can.
-    pub(crate) fn server_for(self: &Arc<Self>, node: u64) -> u64 {
-        if self.copies().is_some() { self.node.number() } else { node }
-    }
-
     /// Compares what the job's frontier has accepted with what can be read.
     pub(crate) async fn audit(self: &Arc<Self>, job: &str) -> Result<Audit, Status> {
-        let Some(copies) = self.copies() else { return Ok(Audit::default()) };
+        let copies = self.copies();
         let name = format!("{PREFIX}{job}");
         let group = self.node.group_of(&name);
         let (info, spec) = self.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
@@ -86,7 +81,7 @@ impl Store {
     pub(crate) async fn locate(self: &Arc<Self>, job: &str) -> Result<Located, Status> {
         let frontiers = self.jobs.frontiers(job).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
         let is_final = !matches!(frontiers.info.state, QueueState::Running | QueueState::Paused);
-        let parts = self.readable(job, &frontiers, is_final).await?;
+        let parts = self.readable(job, is_final).await?;
         Ok(Located { queue: frontiers.info.id, is_final, parts })
     }
 
@@ -98,23 +93,15 @@ impl Store {
             return Err(Status::not_found(format!("there is no node {node}")));
         }
 
-        let mut parts = self.readable(job, &frontiers, frontiers.info.state != QueueState::Running).await?;
+        let mut parts = self.readable(job, frontiers.info.state != QueueState::Running).await?;
         parts.retain(|part| [node, 0].contains(&part.holder));
         let gap = parts.iter().find_map(|part| part.gap.clone());
         Ok(export::stream(parts.into_iter().map(|part| part.input).collect(), gap))
     }
 
-    /// All parts of a job, or without copies those on this node. If the job has stopped, waits for their last records.
-    async fn readable(
-        self: &Arc<Self>,
-        job: &str,
-        frontiers: &Frontiers,
-        has_stopped: bool,
-    ) -> Result<Vec<Readable>, Status> {
-        let Some(copies) = self.copies() else {
-            let held = super::without_copies::readable(self, frontiers, has_stopped).await;
-            return held.map_err(|error| Status::unavailable(format!("{error:#}")));
-        };
+    /// All parts of a job. If the job has stopped, waits for their last records.
+    async fn readable(self: &Arc<Self>, job: &str, has_stopped: bool) -> Result<Vec<Readable>, Status> {
+        let copies = self.copies();
 
         let mut parts = Vec::new();
         for view in copies.parts(job, !has_stopped).await? {

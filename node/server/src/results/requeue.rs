@@ -24,9 +24,9 @@ const BATCH_SIZE: u32 = 4_096;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Requeues every page, in all jobs, whose record only `node` has. Safe to repeat. For the leader of group 0, while it has the turn
-/// of the copies. Returns the number of pages, which from cluster version 4 includes those of earlier calls.
+/// of the copies. Returns the number of pages, which includes those of earlier calls.
 pub(crate) async fn pages_of(store: &Arc<Store>, meta: &Group, node: u64) -> anyhow::Result<u64> {
-    let Some(copies) = store.copies() else { return super::without_copies::requeue(store, node).await };
+    let copies = store.copies();
     copies.register(meta, node).await?;
     copies.end_parts(meta, node).await
 }

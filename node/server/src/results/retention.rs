@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, path::PathBuf, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use dolomedes_sink::{
     part::{Base, Disk},
     sink::retention::{Plan, Policy},
@@ -17,7 +17,7 @@ use super::{
     copies::{plan::head, reader},
     item_lines::settled_parts,
 };
-use crate::jobs::{Part, spec::HISTORY_SINCE};
+use crate::jobs::Part;
 
 const POLL: Duration = Duration::from_secs(5);
 const POLL_PER_PART: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ impl Store {
         policy: Policy,
         warc_size: u64,
     ) -> anyhow::Result<Option<Plan>> {
-        let copies = self.copies().context("the cluster is not upgraded")?;
+        let copies = self.copies();
         let mut parts = settled_parts(&copies, job).await?;
         parts.retain(|part| !part.is_void());
         parts.sort_by_key(|part| Part::of(&part.id()));
@@ -66,7 +66,6 @@ impl Store {
             );
             readers.push(best);
         }
-        let warc_size = (self.node.cluster_version() >= HISTORY_SINCE).then_some(warc_size);
         Plan::make(&mut readers, own, policy, warc_size, &self.dir).await
     }
 

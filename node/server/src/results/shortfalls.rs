@@ -9,7 +9,7 @@ use dolomedes_raft::{
     command::{
         QueueState,
         shards::{Query, shard_name},
-        shortfalls::{Account, OMISSIONS_SINCE, SINCE},
+        shortfalls::Account,
     },
     group::SubmitError,
     machine::read::QueueInfo,
@@ -23,9 +23,6 @@ use crate::{jobs::FrontierName, rpc::failed};
 /// `info` was read first, so the account of a job that has ended there is final.
 pub async fn of_job(store: &Arc<Store>, info: &QueueInfo) -> Result<v1::ShortfallList, Status> {
     let node = &*store.jobs.node;
-    if node.cluster_version() < SINCE {
-        return Ok(v1::ShortfallList::default());
-    }
     let mut account = account(node, &info.name).await.map_err(failed)?;
     let progress = match info.state {
         QueueState::Running | QueueState::Paused => Progress::Going,
@@ -52,9 +49,6 @@ pub async fn of_job(store: &Arc<Store>, info: &QueueInfo) -> Result<v1::Shortfal
 
 /// What the job with this queue leaves out without being incomplete.
 pub async fn omissions(node: &ClusterNode, queue: &str) -> Result<Omissions, SubmitError> {
-    if node.cluster_version() < OMISSIONS_SINCE {
-        return Ok(Omissions::default());
-    }
     Ok(Omissions::of(&account(node, queue).await?))
 }
 

@@ -5,7 +5,7 @@ use std::{
     error::Error as _,
     future::Future,
     pin::pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -21,6 +21,7 @@ use futures_util::{
     FutureExt as _,
     future::{Either, select},
 };
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
@@ -217,7 +218,7 @@ impl Forwarder {
 
     /// The connection to a node, opened on first use and replaced when its address changes.
     pub(crate) fn channel(&self, node: u64, address: &str, traffic: Traffic) -> Result<Channel, Status> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some((_, channel)) = channels.get(&(node, traffic)).filter(|(known, _)| known == address) {
             return Ok(channel.clone());
         }

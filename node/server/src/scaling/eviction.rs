@@ -50,8 +50,7 @@ async fn workers(meta: &Group) -> anyhow::Result<Vec<u64>> {
 /// Requeues before the removal, so that no job seems finished after it, and again in case the worker came back meanwhile.
 async fn evict(meta: &Group, store: &Arc<Store>, node: u64) -> anyhow::Result<u64> {
     let _turn = store.copying.turn.lock().await;
-    let before = requeue::pages_of(store, meta, node).await?;
+    requeue::pages_of(store, meta, node).await?;
     meta.submit(Command::RemoveNode { node }).await?;
-    let after = requeue::pages_of(store, meta, node).await?;
-    Ok(if store.copies().is_some() { after } else { before + after })
+    requeue::pages_of(store, meta, node).await
 }

@@ -73,7 +73,6 @@ impl Results {
         let deadline = Instant::now() + WRITING_TIMEOUT;
         loop {
             let parts = copies::list(client, &v1::ListCopiesRequest::default()).await?;
-            let parts = parts.context("--with-results needs cluster version 4; upgrade every node")?;
             let is_behind = |part: &View| part.original().is_some() && part.best().cut < part.committed;
             if parts.iter().any(is_behind) && Instant::now() < deadline {
                 tokio::time::sleep(WRITING_TIMEOUT / 20).await;

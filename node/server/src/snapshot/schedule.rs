@@ -1,7 +1,7 @@
 //! Scheduled snapshots. The leader of group 0 takes one when the newest, from any source, is older than the
 //! interval.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::clock::wall_ms;
@@ -29,7 +29,7 @@ pub(super) struct Observed {
 impl Snapshotter {
     /// The age of the newest snapshot and the last failure. Empty without a schedule.
     pub(crate) fn schedule_report(&self) -> v1::ProblemReport {
-        let observed = self.schedule.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let observed = self.schedule.lock().clone();
         let Some(Observed { every, newest_ms, error }) = observed else {
             return v1::ProblemReport::default();
         };
@@ -44,7 +44,7 @@ impl Snapshotter {
     }
 
     fn observe(&self, change: impl FnOnce(&mut Observed)) {
-        change(self.schedule.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_default());
+        change(self.schedule.lock().get_or_insert_default());
     }
 }
 

@@ -1,9 +1,6 @@
 //! Takes a snapshot on this node and streams it to the writer.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{
@@ -14,6 +11,7 @@ use dolomedes_raft::{
     version,
 };
 use futures_util::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, mpsc},
     time::timeout,

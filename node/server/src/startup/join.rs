@@ -4,12 +4,12 @@ use std::{net::SocketAddr, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_netproto::{
-    peer::{identity::NodeKey, monitor},
+    peer::identity::NodeKey,
     wire::{Access, Client, ClientOptions, Token, TokenKind, v1},
 };
 use dolomedes_options::Usage;
 use dolomedes_raft::{
-    cluster::{ClusterStart, NodeConfig, worker},
+    cluster::{ClusterStart, NodeConfig},
     version::{self, MAX_CLUSTER_VERSION},
 };
 use dolomedes_storage::directory::DataDir;
@@ -138,20 +138,6 @@ async fn enrol(
     let client = Client::new(members, client_options)?;
     dolomedes_telemetry::notice!("joining through {}", members.join(", "));
     let reply = client.enrol(request).await.context("cannot join the cluster")?;
-    let cluster_version = version::of_cluster(reply.members.iter().map(|member| &member.version));
-    // A leader of the first release enrols a worker like any other node, and could make it a voter.
-    ensure!(
-        !options.worker || cluster_version >= worker::SINCE,
-        "--worker needs cluster version {}; run `dolomedes cluster remove {}`, upgrade all nodes and use an empty --data-dir",
-        worker::SINCE,
-        reply.node
-    );
-    if options.listen.is_none() && options.worker && cluster_version < monitor::SINCE {
-        tracing::warn!(
-            "below cluster version {}, a worker without --listen takes no work from other machines; upgrade all nodes, or pass --listen",
-            monitor::SINCE
-        );
-    }
     let cluster = <[u8; 16]>::try_from(reply.cluster.as_ref())
         .map(u128::from_be_bytes)
         .ok()

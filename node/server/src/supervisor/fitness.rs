@@ -1,15 +1,8 @@
 //! Whether this node may crawl a job: by its zone and labels, its free disk space, and whether its results can be fetched.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-};
+use std::sync::{Arc, OnceLock};
 
-use dolomedes_netproto::peer::monitor;
-use dolomedes_raft::cluster::VersionError;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Supervisor;
 use crate::jobs::Settings;
@@ -21,7 +14,6 @@ const MAX_RESERVE: u64 = 1 << 30;
 #[derive(Default)]
 pub(super) struct Fitness {
     zone: OnceLock<Arc<str>>,
-    knows_cluster_version: AtomicBool,
     disk_shortage: Mutex<Option<String>>,
 }
 
@@ -51,19 +43,8 @@ impl Supervisor {
         true
     }
 
-    /// Returns whether the cluster version is known. A new node assumes the first, in which no worker waits for a route.
-    pub(super) async fn read_cluster_version(&self) -> bool {
-        if self.fitness.knows_cluster_version.load(Relaxed) {
-            return true;
-        }
-        let answer = self.node.require_version(monitor::SINCE, "tunnels").await;
-        let is_known = !matches!(answer, Err(VersionError::Unavailable { .. }));
-        self.fitness.knows_cluster_version.fetch_or(is_known, Relaxed);
-        is_known
-    }
-
     pub(super) fn disk_shortage(&self) -> MutexGuard<'_, Option<String>> {
-        self.fitness.disk_shortage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fitness.disk_shortage.lock()
     }
 
     pub(super) fn check_disk(&self) {
@@ -96,28 +77,10 @@ impl Supervisor {
         *shortage = Some(text);
     }
 
-    /// Whether this is a worker that the members on other machines can reach only through tunnels.
-    fn is_hidden(&self) -> bool {
-        let is_loopback = |address: &String| {
-            address.starts_with("localhost:")
-                || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
-        };
-        let members = self.node.members();
-        self.node.paths().is_worker()
-            && members.get(&self.node.number()).is_some_and(is_loopback)
-            && !members.values().all(is_loopback)
-    }
-
     /// Why this node leaves a job to the others.
     pub(super) fn refusal(&self, settings: &Settings) -> Option<String> {
         if self.node.paths().awaits_route() {
             return Some("no other node has connected to this worker yet".to_owned());
-        }
-        if self.node.cluster_version() < monitor::SINCE && self.is_hidden() {
-            return Some(format!(
-                "this worker listens only on loopback, which needs cluster version {}; upgrade all nodes, or pass --listen",
-                monitor::SINCE
-            ));
         }
         settings.nodes.refusal(&self.zone(), &self.policy.labels).or_else(|| self.disk_shortage().clone())
     }

@@ -18,7 +18,7 @@ mod updates;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
@@ -26,6 +26,7 @@ use dolomedes_crawl::crawl::{Frontier, Shared, Stats, Watch};
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::{cluster::ClusterNode, command::QueueState, machine::read::QueueInfo};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
 pub(crate) use self::table::Table;

@@ -1,18 +1,15 @@
 //! Feeds the listings to [admission](super::admission), and says why a job is not open on this node.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use dolomedes_rpc::describe::{SLEEPING, WAITING};
 use futures_util::{StreamExt as _, stream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{
-    MAX_RUNNING, Supervisor, admission,
-    admission::{Job, Phase},
+    MAX_RUNNING, Supervisor,
+    admission::{self, Job, Phase},
 };
 use crate::jobs::{FrontierName, JobId, Listing, Part};
 
@@ -26,13 +23,13 @@ pub(super) struct Roster(Mutex<BTreeMap<String, Job>>);
 impl Supervisor {
     /// Lock it after the table and the shards.
     fn roster(&self) -> MutexGuard<'_, BTreeMap<String, Job>> {
-        self.roster.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.roster.0.lock()
     }
 
     /// Takes in a listing of `group`.
     pub(super) async fn admit(&self, group: u32, listing: &Listing) {
         self.note_due_times(group, listing);
-        if self.read_zone().await && self.read_cluster_version().await {
+        if self.read_zone().await {
             self.read_settings(listing).await;
         }
         admission::admit(self.roster().values_mut(), MAX_RUNNING, Instant::now());

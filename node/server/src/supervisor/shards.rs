@@ -1,11 +1,7 @@
 //! This node's part in jobs with shards: which shards it crawls, and the coordinators and forwarders of the groups that it
 //! leads.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_crawl::{crawl::ShardOf, observe::count_new_links};
 use dolomedes_raft::{
@@ -13,6 +9,7 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
     shards::{forward, keep_coordinating},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
@@ -80,7 +77,7 @@ where
 
 impl Supervisor {
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.shards.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards.0.lock()
     }
 
     /// Ends the coordinators and forwarders.

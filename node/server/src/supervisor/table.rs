@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use dolomedes_crawl::crawl::{JobLog, Watch};
 use dolomedes_sink::sink::SinkStatus;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -21,7 +22,7 @@ pub(crate) struct Table(Mutex<BTreeMap<Part, Entry>>);
 
 impl Table {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Part, Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

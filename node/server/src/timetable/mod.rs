@@ -7,7 +7,7 @@ mod watch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -26,6 +26,7 @@ use futures_util::{
     future::{join, join_all},
     stream,
 };
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
@@ -43,8 +44,6 @@ use crate::{
     supervisor::{Supervisor, admission::Phase},
 };
 
-/// The cluster version that introduced the records.
-pub(crate) const SINCE: u32 = 4;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time between two looks at a job that does not change, in case the clock does.
 const MAX_QUIET: Duration = Duration::from_secs(60);
@@ -128,7 +127,7 @@ impl Timetable {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     /// Empty unless this node leads group 0.
@@ -148,7 +147,7 @@ impl Timetable {
         let passes = async {
             loop {
                 timer::next_tick(INTERVAL).await;
-                if meta.watch().borrow().leads && node.cluster_version() >= SINCE {
+                if meta.watch().borrow().leads {
                     join_all(node.queue_groups().map(|group| self.pass(group, &actions))).await;
                 } else {
                     *self.memory() = Memory::default();

@@ -222,8 +222,7 @@ impl Envelope {
         }
     }
 
-    /// The bytes of the spool record.
-    pub fn encode(&self) -> Vec<u8> {
+    fn encode_plain(&self) -> Vec<u8> {
         let archived = self
             .exchange
             .as_ref()
@@ -245,14 +244,8 @@ impl Envelope {
         out.finish()
     }
 
-    /// Decodes a spool record. Large fields share `bytes` instead of copying it.
-    pub fn decode(bytes: &Bytes) -> dolomedes_storage::Result<Self> {
-        Ok(Self::decode_with_extras(bytes)?.0)
-    }
-
     /// The bytes of a spool record with extras, in the oldest format that can hold them.
-    #[doc(hidden)]
-    pub fn encode_with(
+    pub fn encode(
         &self,
         Extras { items, visit, capture, skipped, file, rendering, gone, large_body, links, .. }: Extras,
     ) -> Vec<u8> {
@@ -261,7 +254,7 @@ impl Envelope {
             _ if !links.is_empty() => LINKS_FORMAT,
             _ if large_body.is_some() => LARGE_FORMAT,
             _ if self.line.is_empty() && items.len() + gone.len() > 0 => GONE_FORMAT,
-            (None, None, true) if items.is_empty() => return self.encode(),
+            (None, None, true) if items.is_empty() => return self.encode_plain(),
             (None, None, true) => ITEMS_FORMAT,
             _ => VISIT_FORMAT,
         };
@@ -272,7 +265,7 @@ impl Envelope {
         };
         let (resources, dom) = (rendering.resources.iter().map(encode).collect(), rendering.dom.clone());
         let record = Extended {
-            envelope: self.encode().into(),
+            envelope: self.encode_plain().into(),
             items,
             visit,
             capture,
@@ -290,9 +283,8 @@ impl Envelope {
         bytes
     }
 
-    /// Reads a spool record and its extras.
-    #[doc(hidden)]
-    pub fn decode_with_extras(bytes: &Bytes) -> dolomedes_storage::Result<(Self, Extras)> {
+    /// Reads a spool record and its extras. Large fields share `bytes` instead of copying it.
+    pub fn decode(bytes: &Bytes) -> dolomedes_storage::Result<(Self, Extras)> {
         use dolomedes_storage::Error;
         const PLACE: &str = "a spool record";
         match bytes.first() {
@@ -317,7 +309,7 @@ impl Envelope {
                 let rendering =
                     Rendering { resources: resources.iter().map(decode).collect::<Result<_, _>>()?, dom };
                 Ok((
-                    Self::decode_current(&envelope)?,
+                    Self::decode_plain(&envelope)?,
                     Extras {
                         items,
                         visit,
@@ -337,11 +329,11 @@ impl Envelope {
                 found: found.into(),
                 known: LINKS_FORMAT.into(),
             }),
-            _ => Ok((Self::decode_current(bytes)?, Extras::default())),
+            _ => Ok((Self::decode_plain(bytes)?, Extras::default())),
         }
     }
 
-    fn decode_current(bytes: &Bytes) -> Result<Self, DecodeError> {
+    fn decode_plain(bytes: &Bytes) -> Result<Self, DecodeError> {
         let mut from = Decoder::new("spool record", bytes);
         if from.u8()? != FORMAT {
             return Err(from.error("unknown format"));
@@ -527,8 +519,8 @@ mod tests {
 
         #[test]
         fn envelopes_round_trip(envelope in envelopes(), cut in any::<prop::sample::Index>()) {
-            let bytes = Bytes::from(envelope.encode());
-            prop_assert_eq!(&Envelope::decode(&bytes).unwrap(), &envelope);
+            let bytes = Bytes::from(envelope.encode(Extras::default()));
+            prop_assert_eq!(&Envelope::decode(&bytes).unwrap().0, &envelope);
             let short = bytes.slice(..cut.index(bytes.len()));
             prop_assert!(Envelope::decode(&short).is_err());
         }

@@ -57,7 +57,7 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
             page.line = "{}".into();
             extras.items = item(number, &rules.id).into();
         }
-        spool.append(&page.encode_with(extras))?;
+        spool.append(&page.encode(extras))?;
         tokio::task::coop::consume_budget().await;
     }
     spool.sync()?;
@@ -165,7 +165,7 @@ fn record(number: u64) -> anyhow::Result<Envelope> {
         class: Class::Ok,
         outcome: Outcome::Done { units: 1, bytes: page.bytes_decoded },
         pace: None,
-        line: page.to_line()?.into(),
+        line: page.to_line(&Default::default())?.into(),
         exchange: None,
     })
 }

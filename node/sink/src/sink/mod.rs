@@ -71,7 +71,6 @@ pub trait Sink: Send {
     fn write(&mut self, seq: u64, record: &Envelope) -> Result<u64>;
 
     /// As [`write`](Self::write), with what an archive needs of the record's extras.
-    #[doc(hidden)]
     fn write_captured(
         &mut self,
         seq: u64,
@@ -89,19 +88,16 @@ pub trait Sink: Send {
     }
 
     /// Takes the skipped links of the record just written, as JSON lines. Returns the bytes added to its files.
-    #[doc(hidden)]
     fn write_skipped(&mut self, _lines: &[u8]) -> Result<u64> {
         Ok(0)
     }
 
     /// Takes lines of gone.jsonl. Returns the bytes added to its files.
-    #[doc(hidden)]
     fn write_gone(&mut self, _lines: &[u8]) -> Result<u64> {
         Ok(0)
     }
 
     /// Stores the download of the record just written, durably.
-    #[doc(hidden)]
     fn write_file(&mut self, _path: &str, _content: Payload<'_>) -> Result<()> {
         Ok(())
     }

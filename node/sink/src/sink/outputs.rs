@@ -1,13 +1,10 @@
 //! All sinks of a job on one node: the default files, and a pipeline for each `--sink`.
 
-use std::{
-    path::PathBuf,
-    sync::{Mutex, PoisonError},
-    thread::JoinHandle,
-};
+use std::{path::PathBuf, thread::JoinHandle};
 
 use anyhow::{Context as _, anyhow, ensure};
 use dolomedes_storage::spool::{Spool, SpoolOptions};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -151,7 +148,7 @@ impl Outputs {
                 index,
             };
             let thread = pipeline.spawn(spool.reader(), outputs.cancel.clone())?;
-            outputs.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+            outputs.threads.lock().push(thread);
         }
         // The default files release only when they advance, which a spool that is already full would prevent.
         spool.release(outputs.files.released())?;
@@ -213,7 +210,7 @@ impl Outputs {
     /// Stops the pipelines where they are. Blocks.
     pub fn stop(&self) {
         self.cancel.cancel();
-        for thread in self.threads.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for thread in self.threads.lock().drain(..) {
             // The thread reports its own panic.
             let _ = thread.join();
         }

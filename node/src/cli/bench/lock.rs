@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_netproto::wire::{Client, Session};
 use dolomedes_options::units;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -52,7 +53,7 @@ pub(super) async fn run(bench: LockBench) -> anyhow::Result<Exit> {
     let client = bench.to.client()?;
     let opened = Arc::new(Mutex::new(Vec::new()));
     let cleanup = async {
-        let sessions = std::mem::take(&mut *opened.lock().unwrap_or_else(PoisonError::into_inner));
+        let sessions = std::mem::take(&mut *opened.lock());
         let close = |session| {
             let client = client.clone();
             async move { client.close_session(session).await.context("cannot close a session") }
@@ -71,7 +72,7 @@ async fn measure(bench: &LockBench, client: &Client, opened: &Arc<Mutex<Vec<u64>
         let (client, opened) = (client.clone(), opened.clone());
         async move {
             let session = client.open_session(SESSION_TTL).await.context("cannot open a session")?;
-            opened.lock().unwrap_or_else(PoisonError::into_inner).push(session.number());
+            opened.lock().push(session.number());
             Ok(session)
         }
     })

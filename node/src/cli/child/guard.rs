@@ -8,13 +8,14 @@ use std::{
     os::unix::process::CommandExt as _,
     process::{Child, Command, ExitCode, Stdio},
     sync::{
-        Mutex, MutexGuard, Once, PoisonError,
+        Once,
         mpsc::{self, RecvTimeoutError},
     },
     thread,
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal};
 
 use super::{POLL_INTERVAL, STOP_TIMEOUT, family::Family};
@@ -34,7 +35,7 @@ struct Guard {
 
 impl Guard {
     fn lock() -> MutexGuard<'static, Self> {
-        GUARD.lock().unwrap_or_else(PoisonError::into_inner)
+        GUARD.lock()
     }
 
     /// Starts the guard if there is none, or if it has been killed.

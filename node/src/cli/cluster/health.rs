@@ -16,7 +16,7 @@ use dolomedes_server::health::{
     problems::{NO_SEED, describe, describe_snapshots},
     tolerance::{failures_tolerated, voters},
 };
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::placement;
 use crate::cli::{Exit, problems, to::To};
@@ -47,14 +47,13 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     // A job that reached no seed stays until it is deleted, and says nothing about the cluster.
     report.problems.retain(|problem| problem.kind != NO_SEED);
     let meta_is_available = health.groups.first().is_some_and(|meta| meta.available);
-    let placed = if meta_is_available { placement::fetch(&client).await } else { Ok(None) };
-    if placed.is_err() {
+    let placed = if meta_is_available { placement::fetch(&client).await } else { None };
+    if meta_is_available && placed.is_none() {
         health = confirm(&client, health).await?;
     } else if health.ready {
         // The calls may have waited for an election, so the first report can be seconds old.
         health = current(&client).await?;
     }
-    let placed = placed.unwrap_or_default();
     let tolerated: Vec<_> =
         health.groups.iter().map(|group| failures_tolerated(voters(group), &health.nodes)).collect();
     let least = tolerated.iter().copied().min().flatten();
@@ -119,11 +118,6 @@ pub(super) async fn confirm(client: &Client, mut health: v1::HealthReply) -> any
 async fn current(client: &Client) -> anyhow::Result<v1::HealthReply> {
     match fetch(client).await {
         Err(error @ ClientError::NoAnswer { .. }) => Ok(not_ready(format!("unreachable: {error}"))),
-        Err(ClientError::Refused(status)) if status.code() == Code::Unimplemented => {
-            anyhow::bail!(
-                "the node is too old to report health; upgrade it, or use `dolomedes cluster status`"
-            )
-        }
         other => Ok(other?),
     }
 }

@@ -72,9 +72,9 @@ pub(super) async fn run(args: PlacementArgs) -> anyhow::Result<String> {
     Ok(if args.json { as_json(&status).to_string() } else { as_text(&status) })
 }
 
-/// `None` if the cluster is too old. The call needs a quorum.
-pub(super) async fn fetch(client: &Client) -> Result<Option<v1::PlacementStatus>, optional::Failed> {
-    optional::try_fetch(client, "the placement", client.placement()).await
+/// `None` after a warning. The call needs a quorum.
+pub(super) async fn fetch(client: &Client) -> Option<v1::PlacementStatus> {
+    optional::fetch(client, "the placement", client.placement()).await
 }
 
 fn mode(status: &v1::PlacementStatus) -> &'static str {

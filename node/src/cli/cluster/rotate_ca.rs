@@ -15,7 +15,7 @@ use dolomedes_netproto::wire::{
 };
 use serde_json::{Value, json};
 
-use crate::cli::{Exit, outdated, time::time, to::To, token};
+use crate::cli::{Exit, time::time, to::To, token};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A node is reported once it has failed for this long, which a leader change or a reconnect does not take.
@@ -41,8 +41,7 @@ pub(super) struct RotateCaArgs {
 
 pub(super) async fn run(args: RotateCaArgs) -> anyhow::Result<Exit> {
     let client = args.to.client()?;
-    let explain = || outdated::explain("rotating the CA");
-    let mut status = client.ca_status().await.map_err(explain())?;
+    let mut status = client.ca_status().await?;
     if !args.status {
         let idle = status.phase() == CaPhase::Idle;
         if !idle {
@@ -50,7 +49,7 @@ pub(super) async fn run(args: RotateCaArgs) -> anyhow::Result<Exit> {
         }
         if idle || status.paused != args.prepare {
             let request = RotateCaRequest { replace: status.fingerprint, prepare: args.prepare };
-            status = client.rotate_ca(request).await.map_err(explain())?;
+            status = client.rotate_ca(request).await?;
         }
         eprintln!(
             "from phase 2 on, a `dolomedes` client of a release without `rotate-ca` needs a new token, and another gRPC \

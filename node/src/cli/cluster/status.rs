@@ -2,10 +2,7 @@
 
 use anyhow::Context as _;
 use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_raft::{
-    cluster::worker::is_worker,
-    version::{self, FIRST_CLUSTER_VERSION},
-};
+use dolomedes_raft::{cluster::worker::is_worker, version};
 use dolomedes_rpc::{
     call,
     ext::{DescribeNodesRequest, NodeView, node_views_client::NodeViewsClient},
@@ -38,16 +35,15 @@ impl Report {
         };
         let describe = |to| call!(to, NodeViewsClient.describe_nodes(DescribeNodesRequest::default()));
         let (placement, health, views) = tokio::join!(
-            async { if local { Ok(None) } else { placement::fetch(client).await } },
+            async { if local { None } else { placement::fetch(client).await } },
             optional::fetch(client, "which nodes are up", super::health::fetch(client)),
             optional::fetch(client, "the round trips", client.read(describe)),
         );
         let views = views.map_or_default(|views| views.into_inner().nodes);
         let mut health = health.unwrap_or_default();
-        if placement.is_err() {
+        if !local && placement.is_none() {
             health = super::health::confirm(client, health).await?;
         }
-        let placement = placement.unwrap_or_default();
         for node in status.nodes.iter_mut().filter(|_| local) {
             let Some(probed) = health.nodes.iter().find(|probed| probed.id == node.id) else { continue };
             node.silent_ms = probed.silent_ms;
@@ -121,7 +117,7 @@ impl Report {
         };
         json!({
             "cluster": self.status.cluster,
-            "cluster_version": cluster_version(&self.status),
+            "cluster_version": self.status.cluster_version,
             "answered_by": self.status.answered_by,
             "health": self.summary(),
             "placement": self.placement.as_ref().map(placement::as_json),
@@ -153,7 +149,7 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let status = &self.status;
         let mut lines =
-            vec![format!("cluster {} (cluster version {})", status.cluster, cluster_version(status))];
+            vec![format!("cluster {} (cluster version {})", status.cluster, status.cluster_version)];
         lines.extend(status.nodes.iter().map(|node| self.node_line(node)));
         lines.extend(status.groups.iter().map(|group| self.group_line(group)));
         lines.extend(self.placement.iter().flat_map(placement::notes));
@@ -250,11 +246,6 @@ fn release(node: &v1::Node) -> &str {
 /// The newest cluster version that the node supports. A local status does not include it.
 fn max_cluster_version(node: &v1::Node) -> Option<u32> {
     (!node.version.is_empty()).then(|| version::supported(&node.version))
-}
-
-/// The cluster version. Nodes of the first release do not report one.
-fn cluster_version(status: &v1::StatusReply) -> u32 {
-    status.cluster_version.max(FIRST_CLUSTER_VERSION)
 }
 
 /// Names the nodes that hold back the cluster version, if any do.

@@ -13,8 +13,6 @@ use dolomedes_rpc::{
 };
 use dolomedes_server::jobs::{Spec, rules::Versions};
 
-use crate::cli::outdated;
-
 /// Calls ChangeJob.
 pub(super) async fn change(
     client: &Client,
@@ -46,7 +44,7 @@ pub(super) async fn run(
     // Checked first, so that a refusal leaves the rules as they are.
     let (job, mut differences) = match change(client, &request).await {
         Err(ClientError::Refused(status)) if status.code() == tonic::Code::NotFound => return Ok(None),
-        reply => reply.map_err(outdated::explain("--apply"))?,
+        reply => reply?,
     };
 
     let mut rules = None;

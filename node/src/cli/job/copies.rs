@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use clap::Args;
 use dolomedes_netproto::wire::{Client, v1};
 use dolomedes_server::results::copies::{
@@ -36,13 +35,13 @@ pub(super) struct CopiesArgs {
 pub(super) struct Report(Vec<(View, usize)>);
 
 impl Report {
-    /// Waits until the copies have what is committed now, or cannot get it. `None` if some node is too old for copies.
-    pub(super) async fn fetch(client: &Client, name: &str, verify: bool) -> anyhow::Result<Option<Self>> {
+    /// Waits until the copies have what is committed now, or cannot get it.
+    pub(super) async fn fetch(client: &Client, name: &str, verify: bool) -> anyhow::Result<Self> {
         let mut request = v1::ListCopiesRequest { job: name.to_owned(), verify, node: 0 };
         let mut goals = std::collections::HashMap::new();
         let mut said = Instant::now();
         loop {
-            let Some(parts) = list(client, &request).await? else { return Ok(None) };
+            let parts = list(client, &request).await?;
             request.verify = false;
             let mut report = Self(Vec::new());
             let mut busy = 0;
@@ -62,7 +61,7 @@ impl Report {
                 report.0.push((part, good));
             }
             if busy == 0 {
-                return Ok(Some(report));
+                return Ok(report);
             }
             if said.elapsed() >= PROGRESS_INTERVAL {
                 said = Instant::now();
@@ -116,7 +115,6 @@ impl Report {
 pub(super) async fn run(args: CopiesArgs) -> anyhow::Result<Exit> {
     dolomedes_server::jobs::spec::check_name(&args.name).map_err(crate::cli::Usage)?;
     let report = Report::fetch(&args.to.client()?, &args.name, args.verify).await?;
-    let report = report.context("copies need cluster version 4; upgrade every node")?;
     say(&if args.json { report.json().to_string() } else { report.text() })?;
     Ok(if report.shortages().is_empty() { Exit::Done } else { Exit::Failed })
 }

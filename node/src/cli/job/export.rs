@@ -165,7 +165,7 @@ pub(super) async fn download(
     }
     let holders = if job.is_some() { handed_over(client, name).await? } else { Vec::new() };
     let request = v1::ListCopiesRequest { job: name.to_owned(), ..Default::default() };
-    let parts = if job.is_some() { copies::list(client, &request).await? } else { None };
+    let parts = if job.is_some() { copies::list(client, &request).await? } else { Vec::new() };
     let out = std::path::absolute(out).context("--out")?;
     let locked = OutDir::lock(&out)?;
     for file in COMBINED.map(|name| out.join(name)) {
@@ -178,11 +178,11 @@ pub(super) async fn download(
     locked.claim_for_export(name)?;
     let (mut files, mut missing) = (Files::new(out.clone())?, Vec::new());
     let up: Vec<u64> = nodes.iter().filter(|(_, down)| down.is_none()).map(|(id, _)| *id).collect();
-    let (progress, has_quorum, has_copies) = (&Progress::new(), job.is_some(), parts.is_some());
+    let (progress, has_quorum) = (&Progress::new(), job.is_some());
     let sources =
         Vec::from_iter(nodes.into_iter().enumerate().map(|(number, node)| (node, files.for_source(number))));
     let downloads = futures_util::stream::iter(sources).map(|((id, down), mut own)| async move {
-        let received = match down.filter(|_| partial && !has_copies) {
+        let received = match down.filter(|_| partial && !has_quorum) {
             Some(why) => Ok(Err(why)),
             None => receive(client, name, id, has_quorum, &mut own, progress).await,
         };
@@ -209,17 +209,14 @@ pub(super) async fn download(
         "records moved between nodes during the export; run it again"
     );
     let (received, records) = files.count_records()?;
-    let (removed, cutoff_ms) = if parts.is_some() && round.past_results > 0 {
-        copies::removed(client, &request).await?
-    } else {
-        (0, 0)
-    };
+    let (removed, cutoff_ms) =
+        if has_quorum && round.past_results > 0 { copies::removed(client, &request).await? } else { (0, 0) };
     ensure!(
         job.is_some() || records > 0,
         "the cluster has no quorum, and no node that is up has records of a job `{name}`"
     );
-    let lost = parts.iter().flatten().map(|part| part.record.lost).sum();
-    let waived = parts.iter().flatten().map(|part| part.record.waived).sum();
+    let lost = parts.iter().map(|part| part.record.lost).sum();
+    let waived = parts.iter().map(|part| part.record.waived).sum();
     let mut counts = ExportCounts {
         out,
         records,
@@ -236,7 +233,6 @@ pub(super) async fn download(
         bail!("{shortfall}; pass --partial to export the rest");
     }
     let lacks_records = counts.job.is_none() || !counts.missing.is_empty() || counts.missing_records() > 0;
-    // Below cluster version 4, nothing else shows what a running job has lost, and a recrawl never ends.
     let has_shrunk = !counts.has_ended() && files.lacks_earlier_records(name, cutoff_ms)?;
     ensure!(
         !(lacks_records || has_shrunk) || !counts.out.join(PAGES).exists(),
@@ -278,14 +274,11 @@ async fn sources(
     Ok((None, nodes.into_iter().map(|node| (node.id, (!node.up).then(|| silence(node.silent_ms)))).collect()))
 }
 
-/// The parts that have changed their holder. A release without this call has none.
+/// The parts that have changed their holder.
 async fn handed_over(client: &Client, job: &str) -> anyhow::Result<Vec<v1::JobPart>> {
     let call =
         |to| call!(to, RecordsClient.list_handed_over(v1::ListHandedOverRequest { job: job.to_owned() }));
-    match client.with_members(call).await {
-        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(Vec::new()),
-        reply => Ok(reply?.into_inner().parts),
-    }
+    Ok(client.with_members(call).await?.into_inner().parts)
 }
 
 /// Adds what the nodes that are `up` have copied from the `missing` ones.

@@ -5,20 +5,17 @@ use std::{io::IsTerminal as _, path::PathBuf};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
-use dolomedes_netproto::wire::{
-    ClientError,
-    v1::{self, JobState},
-};
+use dolomedes_netproto::wire::v1::{self, JobState};
 use dolomedes_options::{
     Usage,
     declaration::{UpdateFlags, updatable},
 };
-use dolomedes_rpc::{describe::is_unknown_call, ext::ChangeJobRequest};
+use dolomedes_rpc::ext::ChangeJobRequest;
 use dolomedes_server::jobs::{NOT_UNSETTABLE, spec::set_options};
 use serde_json::{Value, json};
 
 use super::{apply, say, seeds, show, times};
-use crate::cli::{Exit, differences, outdated, to::To};
+use crate::cli::{Exit, differences, to::To};
 
 #[derive(Args)]
 pub(super) struct UpdateArgs {
@@ -114,15 +111,9 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
     );
 
     let client = args.to.client()?;
-    let (job, differences) = match apply::change(&client, &request).await {
-        Err(ClientError::Refused(status)) if is_unknown_call(&status) && request == plain => (
-            client.update_job(&plain.name, plain.options).await.map_err(outdated::explain("job update"))?,
-            None,
-        ),
-        reply => reply.map(|(job, list)| (job, Some(list))).map_err(outdated::explain("this change"))?,
-    };
+    let (job, differences) = apply::change(&client, &request).await?;
     if args.dry_run {
-        return differences::print(&differences.unwrap_or_default(), args.json);
+        return differences::print(&differences, args.json);
     }
 
     let times = times::fetch(&client, &job.name).await.remove(&job.name);
@@ -131,9 +122,7 @@ pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<Exit> {
         object["differences"] = json!(differences);
         return say(&object.to_string());
     }
-    if let Some(differences) = differences {
-        eprintln!("{}", differences::text(&differences));
-    }
+    eprintln!("{}", differences::text(&differences));
     let mut text = format!("job {} is updated; {}", job.name, condition(&job));
     text.extend(times.as_ref().map(times::future));
     if !request.seeds.is_empty() && job.state() == JobState::Finished {
@@ -177,7 +166,7 @@ pub(super) async fn delete(args: DeleteArgs) -> anyhow::Result<Exit> {
         let answer = answer.context("cannot read the answer")?.unwrap_or_default();
         ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "job {name} is not deleted");
     }
-    client.delete_job(&name).await.map_err(outdated::explain("job delete"))?;
+    client.delete_job(&name).await?;
     if json {
         return say(&json!({"name": name, "deleted": true}).to_string());
     }

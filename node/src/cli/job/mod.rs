@@ -381,7 +381,7 @@ async fn wait(
     let mut missing_copies = Vec::new();
     if job.state() == v1::JobState::Finished && options["copies"].as_u64() > Some(1) {
         missing_copies = match copies::Report::fetch(client, name, false).await {
-            Ok(report) => report.iter().flat_map(copies::Report::shortages).collect(),
+            Ok(report) => report.shortages(),
             Err(error) => vec![format!("cannot check the copies: {error:#}")],
         };
         missing_copies.iter().for_each(|line| eprintln!("warning: {line}"));

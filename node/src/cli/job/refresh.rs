@@ -2,13 +2,13 @@
 
 use clap::Args;
 use dolomedes_netproto::wire::{
-    Client, ClientError,
+    Client,
     v1::{self, rounds_client::RoundsClient},
 };
 use dolomedes_rpc::call;
 
 use super::{lifecycle::condition, say, wait};
-use crate::cli::{Exit, outdated, to::To};
+use crate::cli::{Exit, to::To};
 
 #[derive(Args)]
 pub(super) struct RefreshArgs {
@@ -38,8 +38,7 @@ pub(super) async fn run(
         anyhow::ensure!(options["every"].is_null(), crate::cli::Usage(anyhow::anyhow!(advice)));
     }
     let call = |to| call!(to, RoundsClient.refresh_job(v1::RefreshJobRequest { name: name.to_owned() }));
-    let started =
-        client.with_members(call).await.map_err(outdated::explain("job refresh"))?.into_inner().started;
+    let started = client.with_members(call).await?.into_inner().started;
     let action = if started {
         "has started a new round"
     } else {
@@ -53,13 +52,8 @@ pub(super) async fn run(
     say(&if json { serde_json::json!({"name": name, "started": started}).to_string() } else { text })
 }
 
-/// The job's current round. In a release without this call, that is the first.
+/// The job's current round.
 pub(in crate::cli) async fn round(client: &Client, name: &str) -> anyhow::Result<v1::Round> {
     let call = |to| call!(to, RoundsClient.show_round(v1::ShowRoundRequest { name: name.to_owned() }));
-    match client.with_members(call).await {
-        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {
-            Ok(v1::Round { over_host_budget: Some(0), ..v1::Round::default() })
-        }
-        reply => Ok(reply?.into_inner()),
-    }
+    Ok(client.with_members(call).await?.into_inner())
 }

@@ -6,9 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use dolomedes_crawl::seeds::{SeedLine, SeedReader};
-use dolomedes_netproto::wire::{Client, ClientError, v1};
+use dolomedes_netproto::wire::{Client, v1};
 use indicatif::HumanCount;
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -123,12 +123,7 @@ impl Upload {
         definition: Option<v1::JobDefinition>,
     ) -> anyhow::Result<()> {
         let reply =
-            match client.add_seeds(v1::AddSeedsRequest { name: name.to_owned(), seeds, definition }).await {
-                Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => {
-                    bail!("this cluster does not support --seeds; upgrade all its nodes, or use --seed")
-                }
-                reply => reply?,
-            };
+            client.add_seeds(v1::AddSeedsRequest { name: name.to_owned(), seeds, definition }).await?;
         self.created |= reply.created;
         self.added = self.added.saturating_add(reply.added);
         self.known = self.known.saturating_add(reply.known);

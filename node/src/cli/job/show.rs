@@ -10,7 +10,7 @@ use dolomedes_netproto::wire::{
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_rpc::{
     call,
-    ext::{DescribeJobRequest, JobNode, JobView},
+    ext::{DescribeJobRequest, JobNode, JobView, job_views_client::JobViewsClient},
 };
 use dolomedes_server::{
     health::problems::{NO_SEED, SINK, describe},
@@ -45,7 +45,8 @@ pub(super) fn with_nodes(name: &str) -> DescribeJobRequest {
 
 /// Fetches a job's view, and warns of the details that it lacks.
 pub(super) async fn fetch(client: &Client, request: DescribeJobRequest) -> anyhow::Result<JobView> {
-    let view = Box::pin(dolomedes_rpc::describe::fetch(client, &request)).await?;
+    let view =
+        client.with_members(|to| call!(to, JobViewsClient.describe_job(request.clone()))).await?.into_inner();
     view.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     Ok(view)
 }

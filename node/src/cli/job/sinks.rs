@@ -31,7 +31,7 @@ pub(super) async fn pending(client: &Client, job: &v1::Job) -> anyhow::Result<Op
     let mut nodes = show::fetch(client, show::with_nodes(&job.name)).await?.nodes;
     let request = v1::ListCopiesRequest { job: job.name.clone(), ..Default::default() };
     if nodes.iter().any(|node| node.status.is_none())
-        && let Ok(Some(mut parts)) = dolomedes_server::results::copies::list(client, &request).await
+        && let Ok(mut parts) = dolomedes_server::results::copies::list(client, &request).await
     {
         // A copy can show that a node had delivered everything before it went down.
         parts.retain(|part| part.record.end.is_none() && part.best().cut < part.committed);

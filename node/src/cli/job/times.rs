@@ -11,7 +11,7 @@ use dolomedes_rpc::call;
 
 use crate::cli::optional;
 
-/// The times of the job `name`, or of all if that is empty. None are known to an older release, or while group 0 is unavailable.
+/// The times of the job `name`, or of all if that is empty. None are known while group 0 is unavailable.
 pub(super) fn fetch(client: &Client, name: &str) -> impl Future<Output = BTreeMap<String, v1::JobTimes>> {
     let request = v1::ListTimesRequest { name: name.to_owned() };
     let reply = optional::start(client, "the times of jobs", move |to| {

@@ -9,12 +9,13 @@ use std::{
     fmt::Display,
     hash::BuildHasher as _,
     io::{IsTerminal as _, Write as _, stderr},
-    sync::{Mutex, OnceLock},
+    sync::OnceLock,
     time::{Instant, SystemTime},
 };
 
 use opentelemetry::logs::{LogRecord as _, Logger as _, LoggerProvider as _};
 use opentelemetry_sdk::logs::{SdkLogger, SdkLoggerProvider};
+use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber, callsite::Identifier};
 use tracing_subscriber::{
     EnvFilter, Layer,

@@ -9,7 +9,7 @@ use dolomedes_netproto::{
     fetch::FailureKind,
     wire::v1::{self, JobState, checkpoints_client::CheckpointsClient},
 };
-use dolomedes_options::{JobOptions, redact, versions};
+use dolomedes_options::{JobOptions, redact};
 use dolomedes_results::{Record, record::UrlOutcome};
 use dolomedes_server::jobs::{PREFIX, rules::Checkpoints as _};
 use http::{HeaderMap, StatusCode, header};
@@ -21,7 +21,6 @@ use super::{
     Call, ask,
     document::{Formats, STILL_CHECKS_TLS},
     error::{Body, Error, Name},
-    flags::Dialect,
     options::{Options, take_crawl},
     progress::{Stage, records},
     schemas::JOB_NAME,
@@ -86,23 +85,14 @@ impl Call {
         Ok(options)
     }
 
-    /// Whether the cluster knows an option. One that the caller has not asked for must not fail during an upgrade.
-    fn has_option(&self, name: &str) -> bool {
-        versions::of(name).is_some_and(|since| since <= self.api.node.cluster_version())
-    }
-
     async fn start(
         &self,
         id: String,
         seeds: Vec<String>,
-        mut options: JobOptions,
+        options: JobOptions,
         formats: Formats,
         webhook: Option<Webhook>,
     ) -> Result<Started, Error> {
-        if !self.has_option("render-step") {
-            options.rendering.render_step.retain(|step| step.get("sleep").is_none());
-        }
-        let formats = Formats { dialect: self.dialect(), ..formats };
         let route = if formats.is_batch { "batch/scrape" } else { "crawl" };
         // The job comes first, so that a refused one leaves nothing behind.
         self.submit(&id, seeds, JobOptions { expire_after: self.api.expire_after.clone(), ..options })
@@ -132,12 +122,12 @@ pub(super) async fn crawl(call: Call, headers: HeaderMap, Body(body): Body) -> R
     let (url, webhook) = (options.url()?, call.take_webhook(&mut options, "crawl")?);
     let page = call.page_options(Options(options.take("scrapeOptions")?.unwrap_or_default())).await?;
     let mut job = page.for_job()?;
-    take_crawl(&mut options, &url, call.dialect(), &mut job, &call.api.defaults)?;
+    take_crawl(&mut options, &url, &mut job, &call.api.defaults)?;
     options.finish()?;
-    job.try_sitemap = !job.no_sitemaps && job.max_depth != Some(0) && call.has_option("try-sitemap");
-    job.follow_moved_seeds = call.has_option("follow-moved-seeds");
+    job.try_sitemap = !job.no_sitemaps && job.max_depth != Some(0);
+    job.follow_moved_seeds = true;
     let patterns = Scope::new(ScopeKind::Any, &[], &job.include, &job.exclude).map_err(Error::bad)?;
-    let hides_start = call.dialect() == Dialect::Firecrawl && !patterns.check(&url).is_in();
+    let hides_start = !patterns.check(&url).is_in();
     call.start(id, vec![url.into()], job, Formats { hides_start, ..page.formats }, webhook).await.map(Json)
 }
 

@@ -17,8 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json, value::RawValue};
 use url::Url;
 
-use super::flags::Dialect;
-
 pub(super) const STILL_CHECKS_TLS: &str = "certificates are checked despite `skipTlsVerification`";
 const NO_CONTENT: &str = "this type of file has no content in these formats";
 /// The keys of `metadata` that a page's own tags must not set.
@@ -38,7 +36,6 @@ pub(super) struct Formats {
     pub exclude: Vec<String>,
     /// The caller has asked not to check certificates, which are checked all the same.
     pub skips_tls: bool,
-    pub dialect: Dialect,
     /// Whether the start of a crawl is left out, because it does not match the crawl's patterns.
     pub hides_start: bool,
     pub is_batch: bool,
@@ -121,7 +118,7 @@ impl Formats {
         }
         let is_error_page = record.outcome == UrlOutcome::Fetched
             && record.error.as_ref().is_some_and(|code| code.starts_with("status_"));
-        record.is_fetched() || (is_error_page && self.dialect == Dialect::Firecrawl)
+        record.is_fetched() || is_error_page
     }
 }
 

@@ -17,15 +17,11 @@ use super::error::Error;
 const DEFAULT_MAX_CRAWL_DELAY_MS: u64 = 60_000;
 const HEADING: &str = "HTTP API";
 
-/// Whose meaning an option has where ours differs from Firecrawl's.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize,
-)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Dialect {
-    #[default]
-    Dolomedes,
-    Firecrawl,
+fn dialect(text: &str) -> Result<(), &'static str> {
+    match text {
+        "firecrawl" => Ok(()),
+        _ => Err("/v2 always has Firecrawl's meaning; remove this option, and see the changelog of 0.1.4"),
+    }
 }
 
 fn host_name(text: &str) -> Result<url::Host, &'static str> {
@@ -37,9 +33,9 @@ fn host_name(text: &str) -> Result<url::Host, &'static str> {
 pub struct ApiFlags {
     #[command(flatten)]
     pub(super) options: ServeFlags,
-    /// Whose meaning the options and results under /v2 have where the two differ [default: dolomedes]
-    #[arg(long, value_name = "NAME", help_heading = HEADING)]
-    pub(super) dialect: Option<Dialect>,
+    /// Has no effect
+    #[arg(long, value_parser = dialect, hide = true)]
+    dialect: Option<()>,
     /// Accept tokens over plain HTTP from programs that call this host name; use it only on a private network (repeatable)
     #[arg(long, value_name = "HOST", value_parser = host_name, help_heading = HEADING)]
     pub(super) allow_http: Vec<url::Host>,

@@ -17,7 +17,6 @@ use super::{
     Call,
     document::warning,
     error::{Body, Error},
-    flags::Dialect,
     scrape::{compute, deadline, successful},
 };
 
@@ -144,7 +143,7 @@ pub(super) async fn map<L: From<String>>(call: Call, Body(body): Body) -> Result
         site: url.clone(),
         is_section: options.take("filterByPath")?.unwrap_or(call.version == 1),
         has_subdomains: options.take("includeSubdomains")?.unwrap_or(true),
-        keeps_query: !options.take("ignoreQueryParameters")?.unwrap_or(call.dialect() == Dialect::Firecrawl),
+        keeps_query: !options.take("ignoreQueryParameters")?.unwrap_or(true),
         search: options
             .take::<String>("search")?
             .unwrap_or_default()

@@ -45,7 +45,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, service::Routes};
 
 pub use self::flags::ApiFlags;
-use self::{browser::Browser, error::Error, flags::Dialect};
+use self::{browser::Browser, error::Error};
 use super::{
     backend::Caller,
     guard::{self, Transport},
@@ -78,7 +78,6 @@ use ask;
 pub struct Api {
     services: Routes,
     node: Arc<ClusterNode>,
-    dialect: Dialect,
     /// See `--allow-http`.
     clear_text_hosts: Vec<url::Host>,
     /// What the operator has set for all requests.
@@ -102,7 +101,6 @@ pub struct Api {
 dolomedes_raft::thread_safe!(Api {
     services,
     node,
-    dialect,
     clear_text_hosts,
     defaults,
     ca,
@@ -144,7 +142,6 @@ impl Api {
             downloads: Semaphore::new(1),
             watchers: Arc::new(Semaphore::new(watch::MAX_WATCHERS)),
             node: server.node.clone(),
-            dialect: flags.dialect.unwrap_or_default(),
             clear_text_hosts: flags.allow_http.clone(),
             services: services.prepare(),
             scraper: Scraper::new(&config, hosts, clock)?,
@@ -180,11 +177,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Call {
 }
 
 impl Call {
-    /// Version 1 has never had another meaning than Firecrawl's.
-    fn dialect(&self) -> Dialect {
-        if self.version == 1 { Dialect::Firecrawl } else { self.api.dialect }
-    }
-
     /// See [`ask`].
     async fn repeat<'a, T>(
         &self,

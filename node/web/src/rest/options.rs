@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use url::Url;
 
-use super::{document::Formats, error::Error, flags::Dialect};
+use super::{document::Formats, error::Error};
 
 /// Clients send these unasked. They name the client, or allow a cache or a clean-up that a result may lack.
 const HINTS: [&str; 9] = [
@@ -250,7 +250,6 @@ impl PageOptions {
 pub(super) fn take_crawl(
     options: &mut Options,
     start: &Url,
-    dialect: Dialect,
     job: &mut JobOptions,
     defaults: &JobOptions,
 ) -> Result<(), Error> {
@@ -259,7 +258,7 @@ pub(super) fn take_crawl(
         let given = options.list(key)?;
         Scope::new(ScopeKind::Any, &[], &given, &[])
             .map_err(|error| Error::bad(format!("in `{key}`: {error}")))?;
-        Ok(given.into_iter().map(|it| if on_full_url { it } else { on_path(&it, dialect) }).collect())
+        Ok(given.into_iter().map(|it| if on_full_url { it } else { on_path(&it) }).collect())
     };
     (job.include, job.exclude) = (patterns("includePaths")?, patterns("excludePaths")?);
     job.max_pages = Some(options.take("limit")?.unwrap_or(DEFAULT_LIMIT));
@@ -274,7 +273,7 @@ pub(super) fn take_crawl(
         (false, true) => ScopeKind::Host,
         (false, false) => ScopeKind::Prefix,
     });
-    if dialect == Dialect::Firecrawl && !is_whole_site {
+    if !is_whole_site {
         job.below_path = section_of(start);
         if job.below_path.is_some() && !has_subdomains {
             job.scope = Some(ScopeKind::Host);
@@ -303,11 +302,10 @@ fn section_of(start: &Url) -> Option<String> {
         .filter(|it| !it.is_empty())
 }
 
-/// Turns a regular expression on the path into one on the URL. In our dialect, it also sees the query.
-fn on_path(pattern: &str, dialect: Dialect) -> String {
+/// Turns a regular expression on the path into one on the URL. It does not see the query.
+fn on_path(pattern: &str) -> String {
     const ORIGIN: &str = "^https?://[^/]+";
-    let hides_query = dialect == Dialect::Firecrawl;
-    let any = if hides_query { "[^?]" } else { "." };
+    const ANY: &str = "[^?]";
     let mut anchored = String::new();
     let mut previous = '|';
     let mut is_anchored = false;
@@ -319,8 +317,8 @@ fn on_path(pattern: &str, dialect: Dialect) -> String {
                 anchored += ORIGIN;
                 is_anchored = true;
             }
-            (_, '.') if !in_class => anchored += any,
-            (_, '$') if hides_query && !in_class => anchored += r"(?:\?|$)",
+            (_, '.') if !in_class => anchored += ANY,
+            (_, '$') if !in_class => anchored += r"(?:\?|$)",
             _ => {
                 in_class = next == '[' || in_class && next != ']';
                 anchored.push(next);
@@ -331,9 +329,9 @@ fn on_path(pattern: &str, dialect: Dialect) -> String {
     }
     match (is_anchored, pattern.contains('/')) {
         (true, _) => anchored,
-        (false, true) => format!("{ORIGIN}{any}*(?:{anchored})"),
+        (false, true) => format!("{ORIGIN}{ANY}*(?:{anchored})"),
         // Otherwise it could match the host's name.
-        (false, false) => format!("{ORIGIN}/{any}*(?:{anchored})"),
+        (false, false) => format!("{ORIGIN}/{ANY}*(?:{anchored})"),
     }
 }
 
@@ -343,18 +341,17 @@ mod tests {
 
     #[test]
     fn a_path_pattern_sees_only_the_path() {
-        for (pattern, dialect, matching, other) in [
-            ("^/blog", Dialect::Dolomedes, "/blog/a", "/en/blog"),
-            ("blog", Dialect::Dolomedes, "/my-blog", "/shop"),
-            (".*/blog/.*", Dialect::Dolomedes, "/blog/a", "/blogs"),
-            ("^/a$|^/b$", Dialect::Dolomedes, "/b", "/x/b"),
-            ("^/[^/]+$", Dialect::Dolomedes, "/a", "/a/b"),
-            ("page", Dialect::Dolomedes, "/a?page=2", "/a"),
-            ("page", Dialect::Firecrawl, "/page/2", "/a?page=2"),
-            (r"^/a\.b$", Dialect::Firecrawl, "/a.b?x=1", "/a.b/c"),
-            ("^/[.$]x.*y", Dialect::Firecrawl, "/.xay", "/.x?y"),
+        for (pattern, matching, other) in [
+            ("^/blog", "/blog/a", "/en/blog"),
+            ("blog", "/my-blog", "/shop"),
+            (".*/blog/.*", "/blog/a", "/blogs"),
+            ("^/a$|^/b$", "/b", "/x/b"),
+            ("^/[^/]+$", "/a", "/a/b"),
+            ("page", "/page/2", "/a?page=2"),
+            (r"^/a\.b$", "/a.b?x=1", "/a.b/c"),
+            ("^/[.$]x.*y", "/.xay", "/.x?y"),
         ] {
-            let scope = Scope::new(ScopeKind::Any, &[], &[on_path(pattern, dialect)], &[]).unwrap();
+            let scope = Scope::new(ScopeKind::Any, &[], &[on_path(pattern)], &[]).unwrap();
             let is_in = |path| scope.check(&format!("https://blog.test{path}").parse().unwrap()).is_in();
             assert!(is_in(matching) && !is_in(other), "{pattern}");
         }

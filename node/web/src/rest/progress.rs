@@ -25,7 +25,6 @@ use super::{
     Call, RETRY_DELAY,
     document::{Document, Formats},
     error::{Error, Name, Query},
-    flags::Dialect,
     jobs::Described,
     schemas::{Completeness, LeftOut},
     scrape::compute,
@@ -184,10 +183,7 @@ impl Call {
             }
             records.retain(|record| formats.show(record));
             let has_aliases = formats.is_batch && counts.done > counts.pages && !records.is_empty();
-            if formats.dialect == Dialect::Firecrawl
-                && redirects.is_none()
-                && (has_aliases || records.iter().any(|record| record.hops > 0))
-            {
+            if redirects.is_none() && (has_aliases || records.iter().any(|record| record.hops > 0)) {
                 redirects = Some(Arc::new(self.redirects(&job.name).await?));
             }
             let (formats, redirects) = (formats.clone(), redirects.clone());
@@ -212,12 +208,11 @@ impl Call {
         let has_ended = matches!(job.state(), JobState::Finished | JobState::Cancelled);
         let (reply, data) = self.documents(&job, &formats, cursor).await?;
         let counts = job.counts.unwrap_or_default();
-        let shows_errors = formats.dialect == Dialect::Firecrawl && formats.is_batch;
         let status = match job.state() {
             JobState::Failed => Stage::Failed,
             _ if !has_ended || !reply.is_final => Stage::Scraping,
             JobState::Cancelled => Stage::Cancelled,
-            _ if counts.pages == 0 || has_no_page(counts.pages, &completeness) && !shows_errors => {
+            _ if counts.pages == 0 || has_no_page(counts.pages, &completeness) && !formats.is_batch => {
                 Stage::Failed
             }
             _ => Stage::Completed,

@@ -28,7 +28,6 @@ use super::{
     crawls::{checkpoint, hashed_uuid},
     document::{Document, Formats},
     error::Error,
-    flags::Dialect,
     options::Options,
     progress::has_no_page,
     scrape::compute,
@@ -113,7 +112,7 @@ impl Call {
                 "a webhook's `events` can be `started`, `completed`, `failed` and, for a crawl or batch, `page`",
             ));
         }
-        if events.is_empty() && !is_job && self.dialect() == Dialect::Firecrawl {
+        if events.is_empty() && !is_job {
             events = EVENTS.map(str::to_owned).into();
         }
         let metadata = given.take("metadata")?.unwrap_or_default();

@@ -8,15 +8,14 @@ use super::{
         decode_compare, decode_desired_state, decode_guard, decode_kind, decode_op, encode_compare,
         encode_desired_state, encode_guard, encode_kind, encode_op,
     },
+    extension::{self, extension},
     queue::{
         decode_completion, decode_config, decode_consumer, decode_lease, decode_message, decode_purge,
         decode_requeue, decode_state, encode_completion, encode_config, encode_consumer, encode_lease,
         encode_purge, encode_requeue, encode_state,
     },
 };
-use crate::command::{
-    Command, EncodedExtension, FirstNode, Incarnation, LeaseRefill, MessageId, Operation, Retention,
-};
+use crate::command::{Command, FirstNode, Incarnation, LeaseRefill, MessageId, Retention};
 
 /// Tags of commands. A number is never given to another command.
 mod tag {
@@ -55,19 +54,6 @@ mod tag {
     pub(super) const CLAIM_BOUNDED: u8 = 43;
     pub(super) const DELIVERED: u8 = 32;
     pub(super) const EXTENSION: u8 = 44;
-}
-
-pub(super) fn encode_operation(to: &mut Encoder, operation: &Operation) {
-    match operation {
-        Operation::Plain(command) => encode_command(to, command),
-        Operation::Extension(extension) => {
-            let EncodedExtension { number, body } = extension.encode();
-            to.u8(tag::EXTENSION).uint(number.into()).bytes(&body);
-        }
-        Operation::Once { client, sequence, operation } => {
-            encode_operation(to.u8(tag::ONCE).u128(*client).uint(*sequence), operation);
-        }
-    }
 }
 
 pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
@@ -183,7 +169,17 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
         Command::OpenClient { client } => {
             to.u8(tag::OPEN_CLIENT).u128(*client);
         }
-        Command::Once { .. } => encode_operation(to, &command.clone().into()),
+        Command::Once { client, sequence, command } => {
+            to.u8(tag::ONCE).u128(*client).uint(*sequence);
+            // A nested request cannot be decoded. The state machine refuses a tick here, as it would that request.
+            let is_nested = matches!(**command, Command::Once { .. });
+            encode_command(to, if is_nested { &Command::Tick } else { command });
+        }
+        extension!() => {
+            if let Some((number, message)) = extension::encode(command) {
+                to.u8(tag::EXTENSION).uint(number.into()).bytes(&message);
+            }
+        }
         Command::Bootstrap { cluster, groups, first, access } => {
             to.u8(tag::BOOTSTRAP).u128(*cluster).uint((*groups).into());
             to.uint(first.node).u128(first.uuid).str(&first.address).str(&first.version);
@@ -217,30 +213,24 @@ pub(super) fn encode_command(to: &mut Encoder, command: &Command) {
     }
 }
 
-pub(super) fn decode_operation(from: &mut Source<'_>) -> Result<Operation, DecodeError> {
-    decode(from, false)
-}
-
-/// `within` is true inside an idempotent request.
-fn decode(from: &mut Source<'_>, within: bool) -> Result<Operation, DecodeError> {
-    Ok(match from.decoder.u8()? {
-        tag::ONCE if !within => Operation::Once {
-            client: from.decoder.u128()?,
-            sequence: from.decoder.uint()?,
-            operation: Box::new(decode(from, true)?),
-        },
-        tag::EXTENSION => {
-            let encoded = EncodedExtension { number: from.decoder.uint32()?, body: from.bytes()? };
-            Operation::Extension(
-                encoded.decode().ok_or_else(|| from.decoder.error("unknown extension command"))?,
-            )
+pub(super) fn decode_command(from: &mut Source<'_>) -> Result<Command, DecodeError> {
+    match from.decoder.u8()? {
+        tag::ONCE => {
+            let (client, sequence) = (from.decoder.u128()?, from.decoder.uint()?);
+            let tag = from.decoder.u8()?;
+            Ok(Command::Once { client, sequence, command: Box::new(decode_tagged(from, tag)?) })
         }
-        tag => Operation::Plain(decode_command(from, tag)?),
-    })
+        tag => decode_tagged(from, tag),
+    }
 }
 
-fn decode_command(from: &mut Source<'_>, tag: u8) -> Result<Command, DecodeError> {
+/// Any command but an idempotent request, so the depth of decoding is bounded.
+fn decode_tagged(from: &mut Source<'_>, tag: u8) -> Result<Command, DecodeError> {
     Ok(match tag {
+        tag::EXTENSION => {
+            let command = extension::decode(from.decoder.uint32()?, &from.bytes()?);
+            command.ok_or_else(|| from.decoder.error("unknown extension command"))?
+        }
         tag::CREATE_QUEUE => Command::CreateQueue {
             name: from.string()?,
             config: decode_config(&mut from.decoder)?,

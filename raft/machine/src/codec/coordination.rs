@@ -82,7 +82,6 @@ pub(crate) fn decode_desired_state(from: &mut Decoder<'_>) -> Result<DesiredStat
 }
 
 /// Also part of a token's row.
-#[doc(hidden)]
 pub fn encode_kind(kind: TokenKind) -> u8 {
     match kind {
         TokenKind::Join => 1,
@@ -91,7 +90,6 @@ pub fn encode_kind(kind: TokenKind) -> u8 {
 }
 
 /// Reads what [`encode_kind`] wrote.
-#[doc(hidden)]
 pub fn decode_kind(from: &mut Decoder<'_>) -> Result<TokenKind, DecodeError> {
     Ok(match from.u8()? {
         1 => TokenKind::Join,

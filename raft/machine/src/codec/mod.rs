@@ -7,30 +7,34 @@ use dolomedes_storage::codec::{Decoder, Encoder};
 
 mod command;
 mod coordination;
+mod extension;
 mod queue;
 mod reply;
+mod weight;
 
-use self::command::{decode_operation, encode_command, encode_operation};
+use self::command::{decode_command, encode_command};
 pub(crate) use self::coordination::{decode_desired_state, encode_desired_state};
-pub use self::reply::{decode_reply, encode_reply};
-#[doc(hidden)]
 pub use self::{
     coordination::{decode_kind, encode_kind},
     queue::{decode_config, decode_state, encode_config, encode_state},
+    reply::{decode_reply, encode_reply},
+    weight::weight,
 };
-use crate::command::{Command, Compare, Entry, Operation, RegistryOp, TokenHash};
+use crate::command::{Command, Entry, TokenHash};
 
 /// The newest version of an entry's bytes, and so far the only one.
 const ENTRY_VERSION: u8 = 1;
 
-/// Estimated encoding overhead per command, used only for preallocation.
-const COMMAND_OVERHEAD: usize = 64;
-
 /// The bytes of `entry`.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
-    let mut to = Encoder::with_capacity(16 + entry.commands.iter().map(size_hint).sum::<usize>());
-    to.u8(ENTRY_VERSION).uint(entry.stamp);
-    to.list(&entry.commands, encode_command);
+    encode_commands(entry.stamp, &entry.commands)
+}
+
+/// The bytes of an entry with these parts.
+pub fn encode_commands(stamp: u64, commands: &[Command]) -> Vec<u8> {
+    let mut to = Encoder::with_capacity(16 + commands.iter().map(weight).sum::<usize>());
+    to.u8(ENTRY_VERSION).uint(stamp);
+    to.list(commands, encode_command);
     to.finish()
 }
 
@@ -38,64 +42,14 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
 ///
 /// Any input is safe: garbage gives an error, and allocations stay proportional to the input.
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, DecodeError> {
-    let (stamp, operations) = decode_operations(bytes)?;
-    Ok(Entry { stamp, commands: operations.into_iter().map(Command::from).collect() })
-}
-
-/// As [`encode_entry`], with the same bytes.
-#[doc(hidden)]
-pub fn encode_operations(stamp: u64, operations: &[Operation]) -> Vec<u8> {
-    let size = |operation: &Operation| match operation.inner() {
-        Operation::Plain(command) => size_hint(command),
-        Operation::Extension(extension) => extension.body_len() + COMMAND_OVERHEAD,
-        Operation::Once { .. } => COMMAND_OVERHEAD,
-    };
-    let mut to = Encoder::with_capacity(16 + operations.iter().map(size).sum::<usize>());
-    to.u8(ENTRY_VERSION).uint(stamp);
-    to.list(operations, encode_operation);
-    to.finish()
-}
-
-/// As [`decode_entry`]: the stamp and the operations.
-#[doc(hidden)]
-pub fn decode_operations(bytes: Bytes) -> Result<(u64, Vec<Operation>), DecodeError> {
     let mut from = Source { bytes: &bytes, decoder: Decoder::new("log entry", &bytes) };
     if from.decoder.u8()? != ENTRY_VERSION {
         return Err(from.decoder.error("unknown format version"));
     }
     let stamp = from.decoder.uint()?;
-    let operations = from.list(decode_operation)?;
+    let commands = from.list(decode_command)?;
     from.decoder.finish()?;
-    Ok((stamp, operations))
-}
-
-fn size_hint(command: &Command) -> usize {
-    let own = match command {
-        Command::CreateQueue { name, spec, .. } => name.len() + spec.len(),
-        Command::ConfigureQueue { spec, .. } => spec.as_ref().map_or(0, Bytes::len),
-        Command::Put { messages, .. } => messages.iter().map(|m| m.key.len() + m.payload.len() + 32).sum(),
-        Command::Claim { more, .. } => more.iter().map(|m| m.lease.key.len() + 16).sum(),
-        Command::Renew { leases, .. } => leases.iter().map(|lease| lease.key.len() + 16).sum(),
-        Command::Complete { completions, .. } => {
-            completions.iter().map(|c| c.lease.key.len() + 48 + c.results.len() * 32).sum()
-        }
-        Command::SetCheckpoint { name, value, .. } => name.len() + value.as_ref().map_or(0, Bytes::len),
-        Command::Txn { compare, ops } => {
-            let compared = compare.iter().map(|compare| match compare {
-                Compare::Value { key, value } => key.len() + value.len(),
-                Compare::Revision { key, .. } => key.len(),
-                Compare::Held(guard) => guard.lock.len(),
-            });
-            let written = ops.iter().map(|op| match op {
-                RegistryOp::Set { key, value, .. } => key.len() + value.len() + 32,
-                RegistryOp::Delete { key, .. } => key.len() + 16,
-            });
-            compared.chain(written).sum()
-        }
-        Command::KeepAlive { sessions } => sessions.len() * 6,
-        _ => 0,
-    };
-    own + COMMAND_OVERHEAD
+    Ok(Entry { stamp, commands })
 }
 
 /// A decoder together with the buffer it reads, to hand out slices of it.

@@ -105,7 +105,6 @@ const FINISHES: u8 = 1;
 const KEY_CONCURRENCY: u8 = 2;
 
 /// Also part of a queue's row.
-#[doc(hidden)]
 pub fn encode_config(to: &mut Encoder, config: &QueueConfig) {
     to.uint(config.max_attempts.into()).uint(config.max_lost.into()).uint(config.capacity);
     to.uint(config.key_delay_ms).uint(config.retention_ms);
@@ -120,7 +119,6 @@ pub fn encode_config(to: &mut Encoder, config: &QueueConfig) {
 }
 
 /// Reads what [`encode_config`] wrote.
-#[doc(hidden)]
 pub fn decode_config(from: &mut Decoder<'_>) -> Result<QueueConfig, DecodeError> {
     let mut config = QueueConfig {
         max_attempts: from.uint32()?,
@@ -147,7 +145,6 @@ pub fn decode_config(from: &mut Decoder<'_>) -> Result<QueueConfig, DecodeError>
 }
 
 /// Also part of a queue's row.
-#[doc(hidden)]
 pub fn encode_state(state: QueueState) -> u8 {
     match state {
         QueueState::Running => 1,
@@ -159,7 +156,6 @@ pub fn encode_state(state: QueueState) -> u8 {
 }
 
 /// Reads what [`encode_state`] wrote.
-#[doc(hidden)]
 pub fn decode_state(from: &mut Decoder<'_>) -> Result<QueueState, DecodeError> {
     Ok(match from.u8()? {
         1 => QueueState::Running,

@@ -79,3 +79,14 @@ pub struct Enrolled {
     /// Whether it is new.
     pub created: bool,
 }
+
+/// The arguments of [`Command::SetAuthority`](super::Command::SetAuthority).
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SetAuthority {
+    /// The record's revision, which is 0 before the first write.
+    #[prost(uint64, tag = "1")]
+    pub expect: u64,
+    /// The new record. It is copied into snapshots, so it must hold no secret.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: bytes::Bytes,
+}

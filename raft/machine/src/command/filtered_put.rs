@@ -2,11 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{Command, EncodedExtension, Entry, Extension, NewMessage, PutStatus, QueueId};
+use super::{Command, Entry, NewMessage, PutStatus, QueueId};
 use crate::codec::{decode_entry, encode_entry};
-
-/// The cluster version that introduced it.
-pub const SINCE: u32 = 3;
 
 /// Has the effect and the reply of the whole [`Command::Put`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -25,7 +22,7 @@ impl FilteredPut {
         let kept = messages.into_iter().zip(&removed).filter(|(_, removed)| !**removed);
         let put = Command::Put { queue, messages: kept.map(|(message, _)| message).collect() };
         let put = encode_entry(&Entry { stamp: 0, commands: vec![put] }).into();
-        EncodedExtension::into_carrier(Extension::FilteredPut(Self { put, removed }).encode())
+        Command::FilteredPut(Self { put, removed })
     }
 
     /// The queue and the remaining messages; `None` if they do not match the flags.

@@ -105,13 +105,10 @@ pub struct ClaimItems {
     /// The worker that will have the record.
     #[prost(fixed64, tag = "8")]
     pub worker: u64,
-    /// Asks for [`KeyVerdict::kept`]. Needs cluster version [`KEPT_SINCE`].
+    /// Asks for [`KeyVerdict::kept`].
     #[prost(bool, tag = "9")]
     pub wants_kept: bool,
 }
-
-/// The cluster version that introduced [`ClaimItems::wants_kept`].
-pub const KEPT_SINCE: u32 = 6;
 
 /// An entry of [`ClaimItems`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]

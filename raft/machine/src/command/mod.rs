@@ -5,56 +5,37 @@
 
 mod cluster;
 mod coordination;
-mod extension;
-#[doc(hidden)]
 pub mod filtered_put;
-#[doc(hidden)]
 pub mod inventory;
-#[doc(hidden)]
 pub mod item_keys;
-mod operation;
-#[doc(hidden)]
 pub mod placement;
 mod queue;
-#[doc(hidden)]
 pub mod reconcile;
-#[doc(hidden)]
 pub mod redrive;
-#[doc(hidden)]
 pub mod repeat;
-#[doc(hidden)]
 pub mod requeue;
-#[doc(hidden)]
 pub mod rounds;
-#[doc(hidden)]
 pub mod shards;
-#[doc(hidden)]
 pub mod shortfalls;
-#[doc(hidden)]
 pub mod skip;
 
 use bytes::Bytes;
 
-pub(crate) use self::extension::EncodedExtension;
-#[doc(hidden)]
-pub use self::operation::Operation;
 pub use self::{
     cluster::{
-        Bootstrapped, DesiredState, Enrolled, FirstNode, Incarnation, MAX_VOTERS, NodeId, SLOTS, TokenHash,
-        TokenKind,
+        Bootstrapped, DesiredState, Enrolled, FirstNode, Incarnation, MAX_VOTERS, NodeId, SLOTS,
+        SetAuthority, TokenHash, TokenKind,
     },
     coordination::{
         Acquired, Change, ClientId, Compare, Event, Guard, RegistryOp, Retention, Revision, SessionId,
         TxnReply,
     },
-    extension::{Extension, SetAuthority},
     queue::{
         Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, Message,
         MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig, QueueState,
         RequeueFrom, SweepCursor,
     },
 };
-pub use crate::compat::command::*;
 
 /// A queue's number: the log index of the entry that created it, or the next free number above it for a further queue of
 /// the same entry. Never reused.
@@ -95,7 +76,7 @@ pub struct Entry {
     pub commands: Vec<Command>,
 }
 
-/// A command of the state machine. Commands added after cluster version 2 are [`Extension`]s.
+/// A command of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Creates the queue `name`. If it exists, nothing changes and its id is returned with `created: false`.
@@ -261,7 +242,7 @@ pub enum Command {
         limit: u32,
     },
     /// Records that a worker's results up to a sequence number are safe outside its node, so that [`Command::Recall`] skips
-    /// them. Applies to the results that follow the worker's first such command. Needs cluster version 2. → [`Reply::Done`]
+    /// them. Applies to the results that follow the worker's first such command. → [`Reply::Done`]
     Delivered {
         /// The worker.
         consumer: Consumer,
@@ -393,14 +374,14 @@ pub enum Command {
         hash: TokenHash,
     },
     /// Deletes the rows of those keys that have no waiting message, lease, hold or host state. Does nothing in a crawl's
-    /// queue or one with a budget. Needs cluster version 2. → [`Reply::Done`]
+    /// queue or one with a budget. → [`Reply::Done`]
     ForgetKeys {
         /// The queue.
         queue: QueueId,
         /// The candidates.
         keys: Vec<Bytes>,
     },
-    /// A [`Command::Claim`] of new leases with a limit on the size of the reply. Needs cluster version 2. → [`Reply::Claimed`]
+    /// A [`Command::Claim`] of new leases with a limit on the size of the reply. → [`Reply::Claimed`]
     ClaimBounded {
         /// The queue.
         queue: QueueId,
@@ -422,6 +403,44 @@ pub enum Command {
         /// At most [`MAX_VOTERS`], none twice, all enrolled.
         nodes: Vec<NodeId>,
     },
+    /// Replaces the record of the cluster's certificate authority in group 0. → [`Reply::Checkpoint`]
+    SetAuthority(SetAuthority),
+    /// Gives a queue rounds, changes their schedule or starts the next one.
+    SetRounds(rounds::SetRounds),
+    /// A [`Command::Complete`] with what each visit has learned.
+    CompleteVisits(rounds::CompleteVisits),
+    /// Tracks the messages that a queue completed before it had rounds.
+    Adopt(rounds::Adopt),
+    /// Decides which page owns each item key in this round.
+    ClaimKeys(item_keys::ClaimKeys),
+    /// A [`Command::Put`] without the duplicates that the leader has found.
+    FilteredPut(filtered_put::FilteredPut),
+    /// Changes the record of where groups and restored parts belong.
+    SetPlacement(placement::SetPlacement),
+    /// Changes the head or a shard of a sharded queue.
+    Shards(shards::ShardCommand),
+    /// Sets a shortfall that belongs to no visit.
+    SetShortfall(shortfalls::SetShortfall),
+    /// One step of the reconciliation that follows a pass.
+    Reconcile(reconcile::Reconcile),
+    /// A [`Command::Recall`] that spares a consumer's older results.
+    RequeueTail(requeue::RequeueTail),
+    /// A [`Command::Redrive`] that starts at a given dead letter.
+    RedriveFrom(redrive::RedriveFrom),
+    /// Requeues pages within their round.
+    Repeat(repeat::Repeat),
+    /// Raises the numbers of a restored or rebuilt group above all that it may have given out.
+    SkipNumbers(skip::SkipNumbers),
+}
+
+impl Command {
+    /// The command inside an idempotent request, or this one.
+    pub fn inner(&self) -> &Self {
+        match self {
+            Self::Once { command, .. } => command,
+            command => command,
+        }
+    }
 }
 
 /// The reply to a command.

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use super::NodeId;
 
-/// The cluster version that introduced placement.
-pub const SINCE: u32 = 3;
 /// The most queue groups that a cluster can be given. Each costs timers and CPU time on every node.
 pub const MAX_GROUPS: u32 = 64;
 /// Maximum length of a zone's name.

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::{
-    Command, Extension, QueueId,
+    Command, QueueId,
     inventory::{History, Reach},
     item_keys::{ClaimItems, KeyEdits, KeyRow},
     rounds::Fingerprint,
@@ -15,10 +15,6 @@ use super::{
     shortfalls::Account,
 };
 
-/// The cluster version that introduced it.
-pub const SINCE: u32 = 4;
-/// The one that introduced [`PageEdit::rests`].
-pub const RESTS_SINCE: u32 = 5;
 /// How long [`Step::Lease`] keeps other workers out.
 pub const LEASE_MS: u64 = 10_000;
 
@@ -69,9 +65,9 @@ pub enum Step {
 }
 
 impl Step {
-    /// The command to submit, from cluster version [`SINCE`].
+    /// The command to submit.
     pub fn to_command(self, queue: QueueId) -> Command {
-        Extension::Reconcile(Reconcile { queue, step: Some(self) }).encode().into_carrier()
+        Command::Reconcile(Reconcile { queue, step: Some(self) })
     }
 }
 
@@ -95,7 +91,7 @@ pub struct PageEdit {
     /// Whether to visit it again in this round.
     #[prost(bool, tag = "3")]
     pub repeat: bool,
-    /// The rounds that leave it out after its last visit. Its shortfalls end too. Only from cluster version [`RESTS_SINCE`].
+    /// The rounds that leave it out after its last visit. Its shortfalls end too.
     #[prost(uint32, tag = "4")]
     pub rests: u32,
 }

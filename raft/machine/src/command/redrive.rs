@@ -2,10 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Command, Extension, MessageId, QueueId};
-
-/// The cluster version that introduced it.
-pub const SINCE: u32 = 4;
+use super::{Command, MessageId, QueueId};
 
 /// As [`Command::Redrive`], with the same reply.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -25,7 +22,7 @@ pub struct RedriveFrom {
 }
 
 impl RedriveFrom {
-    /// Starts at the letter `from`. With one, it needs cluster version [`SINCE`].
+    /// Starts at the letter `from`.
     pub fn command(
         queue: QueueId,
         key: Option<Bytes>,
@@ -36,7 +33,7 @@ impl RedriveFrom {
         let Some(MessageId { index, ordinal }) = from else {
             return Command::Redrive { queue, key, reason, limit };
         };
-        Extension::RedriveFrom(Self { queue, key, reason, limit, index, ordinal }).encode().into_carrier()
+        Command::RedriveFrom(Self { queue, key, reason, limit, index, ordinal })
     }
 
     pub(crate) fn first(&self) -> MessageId {

@@ -4,9 +4,6 @@
 
 use super::{QueueId, rounds::Fingerprint};
 
-/// The cluster version that introduced it.
-pub const SINCE: u32 = 5;
-
 /// The messages that one command names, and those that it finds by a kind.
 pub const MAX_MESSAGES: usize = 1_000;
 

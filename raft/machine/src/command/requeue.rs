@@ -1,9 +1,6 @@
 //! Requeues the messages of a worker whose earlier records have survived in a copy.
 
-use super::{Command, Extension, MessageId, QueueId, RequeueFrom};
-
-/// The cluster version that introduced it.
-pub const SINCE: u32 = 4;
+use super::{Command, MessageId, QueueId, RequeueFrom};
 
 /// As [`Command::Recall`], with the same reply.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -25,7 +22,7 @@ pub struct RequeueTail {
 }
 
 impl RequeueTail {
-    /// Spares the results up to the sequence number `kept_upto`. Unless that is 0, it needs cluster version [`SINCE`].
+    /// Spares the results up to the sequence number `kept_upto`.
     pub fn command(queue: QueueId, worker: u64, kept_upto: u64, from: RequeueFrom, limit: u32) -> Command {
         if kept_upto == 0 {
             return Command::Recall { queue, worker, from, limit };
@@ -34,9 +31,7 @@ impl RequeueTail {
             RequeueFrom::Done { at, id } => (Some(at), id),
             RequeueFrom::Dead { id } => (None, id),
         };
-        Extension::RequeueTail(Self { queue, worker, kept_upto, limit, done_at, index, ordinal })
-            .encode()
-            .into_carrier()
+        Command::RequeueTail(Self { queue, worker, kept_upto, limit, done_at, index, ordinal })
     }
 
     pub(crate) fn cursor(&self) -> RequeueFrom {

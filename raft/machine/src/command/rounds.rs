@@ -7,17 +7,13 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{
-    Command, Counters, EncodedExtension, Entry, Extension,
+    Command, Counters, Entry,
     inventory::{Inventory, Reach},
     reconcile::Backlog,
     shortfalls::Shortfall,
 };
 use crate::codec::{decode_entry, encode_entry};
 
-/// The cluster version that introduced rounds.
-pub const SINCE: u32 = 3;
-/// The one that introduced [`Visit::waits_for_put`] and [`Recurring::is_large`].
-pub const WALKS_SINCE: u32 = 5;
 /// The first byte of a [`Recurring`] payload.
 const MARKER: u8 = 3;
 
@@ -102,10 +98,10 @@ pub struct Recurring {
     /// In a grant: this is a further visit in the round, because the result of the last is in doubt.
     #[prost(bool, tag = "18")]
     pub is_repeat: bool,
-    /// See `modified_ms`. Only from cluster version [`super::reconcile::SINCE`].
+    /// See `modified_ms`.
     #[prost(bool, tag = "19")]
     pub reports_modified: bool,
-    /// The payload may exceed the usual limit. Only from cluster version [`WALKS_SINCE`].
+    /// The payload may exceed the usual limit.
     #[prost(bool, tag = "20")]
     pub is_large: bool,
 }
@@ -238,10 +234,10 @@ pub struct Visit {
     /// The [slot](super::shards::slot_of) of `leads_to`, which may be in another shard.
     #[prost(uint32, optional, tag = "11")]
     pub leads_to_slot: Option<u32>,
-    /// They replace those of the last visit. Only from cluster version [`super::shortfalls::SINCE`].
+    /// They replace those of the last visit.
     #[prost(message, repeated, tag = "12")]
     pub shortfalls: Vec<Shortfall>,
-    /// Only from cluster version [`super::reconcile::SINCE`].
+    /// What the page holds, for reconciliation.
     #[prost(message, optional, tag = "13")]
     pub inventory: Option<Inventory>,
     /// From the same version: `leads_to` may be an outage, so the former target keeps its reference until the next answer.
@@ -252,7 +248,6 @@ pub struct Visit {
     #[prost(uint64, optional, tag = "15")]
     pub unchanged_since: Option<u64>,
     /// A refresh without a schedule defers the message until it is put again, or until [`Step::Sweep`](super::reconcile::Step::Sweep).
-    /// Only from cluster version [`WALKS_SINCE`].
     #[prost(bool, tag = "16")]
     pub waits_for_put: bool,
 }
@@ -269,13 +264,13 @@ pub struct CompleteVisits {
 }
 
 impl CompleteVisits {
-    /// The command to submit. Only a queue with rounds has visits, so the cluster version allows it.
+    /// The command to submit.
     pub fn command(complete: Command, visits: Vec<Visit>) -> Command {
         if visits.is_empty() {
             return complete;
         }
         let complete = encode_entry(&Entry { stamp: 0, commands: vec![complete] }).into();
-        EncodedExtension::into_carrier(Extension::CompleteVisits(Self { complete, visits }).encode())
+        Command::CompleteVisits(Self { complete, visits })
     }
 
     pub(crate) fn complete(&self) -> Option<Command> {

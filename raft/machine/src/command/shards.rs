@@ -7,13 +7,11 @@ use bytes::Bytes;
 use dolomedes_storage::codec::{Decoder, Encoder};
 
 use super::{
-    Command, Counters, Extension, NewMessage, QueueConfig, QueueId, SLOTS,
+    Command, Counters, NewMessage, QueueConfig, QueueId, SLOTS,
     rounds::{Fingerprint, Schedule},
 };
 use crate::codec::{decode_config, encode_config};
 
-/// The cluster version that introduced shards.
-pub const SINCE: u32 = 3;
 /// The most shards of one queue.
 pub const MAX_SHARDS: u32 = 64;
 /// What precedes the group in a shard's name.
@@ -95,10 +93,10 @@ pub enum Action {
 }
 
 impl Action {
-    /// The command to submit. A head is created only from cluster version [`SINCE`], so the version allows it.
+    /// The command to submit.
     pub fn to_command(self, name: &str, head: QueueId) -> Command {
         let command = ShardCommand { name: name.to_owned(), head, action: Some(self) };
-        Extension::Shards(command).encode().into_carrier()
+        Command::Shards(command)
     }
 }
 
@@ -124,6 +122,7 @@ pub struct Settings {
     /// See [`Head::spec_revision`].
     #[prost(uint64, tag = "3")]
     pub spec_revision: u64,
+    /// The encoded rules of the queue.
     #[prost(bytes = "bytes", tag = "4")]
     pub config: Bytes,
     /// Left out for a shard that has it.
@@ -295,7 +294,6 @@ pub struct Summary {
 }
 
 /// In the stored order.
-#[doc(hidden)]
 pub fn fields(counters: &mut Counters) -> [&mut u64; 13] {
     let Counters {
         accepted,

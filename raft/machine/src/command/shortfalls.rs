@@ -9,15 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::rounds::Fingerprint;
 
-/// The cluster version that introduced the account.
-pub const SINCE: u32 = 4;
 /// The shortfalls of one visit.
 pub const MAX_PER_VISIT: usize = 16;
 /// The encoded size of one shortfall.
 pub const MAX_BYTES: usize = 16 << 10;
-
-/// The cluster version from which the account also has omissions, which are no loss.
-pub const OMISSIONS_SINCE: u32 = 5;
 
 /// How the kind of an omission begins: the crawler has guessed that a link is not wanted, or the site does not offer the page.
 pub const NOT_FOLLOWED: &str = "not_followed:";

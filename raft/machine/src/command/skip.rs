@@ -1,8 +1,5 @@
 //! Skips the numbers that a lost part of the log may have given out.
 
-/// The cluster version that introduced it.
-pub const SINCE: u32 = 6;
-
 /// Makes all later revisions, checkpoint versions, session and message ids, consumer epochs and fencing tokens exceed those of
 /// any other continuation of this log. The feed of changes counts as compacted. → [`Reply::Done`](super::Reply::Done)
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -11,7 +11,7 @@ use super::{
     seen::SeenFilter,
     tables::{Table, Tables, parts, read_id},
 };
-use crate::command::{Command, Consumer, Extension, LogTime, Operation, QueueId, QueueState, Refusal, Reply};
+use crate::command::{Command, Consumer, LogTime, QueueId, QueueState, Refusal, Reply};
 
 /// How many rows one scan of catching up brings into memory.
 const PAGE: usize = 256;
@@ -46,15 +46,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
         Ok(context)
     }
 
-    pub(super) fn run(&mut self, operation: &Operation) -> Result<Reply> {
-        match operation {
-            Operation::Plain(command) => self.run_command(command),
-            Operation::Extension(extension) => self.run_extension(extension),
-            Operation::Once { client, sequence, operation } => self.once(*client, *sequence, operation),
-        }
-    }
-
-    pub(super) fn run_command(&mut self, command: &Command) -> Result<Reply> {
+    pub(super) fn run(&mut self, command: &Command) -> Result<Reply> {
         match command {
             Command::CreateQueue { name, config, spec } => self.create_queue(name, config, spec),
             Command::ConfigureQueue { queue, config, spec } => {
@@ -100,7 +92,7 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             Command::Txn { compare, ops } => self.txn(compare, ops),
             Command::ConfigureFeed { retention } => self.configure_feed(*retention),
             Command::OpenClient { client } => self.open_client(*client),
-            Command::Once { .. } => self.run(&command.clone().into()),
+            Command::Once { client, sequence, command } => self.once(*client, *sequence, command),
             Command::Bootstrap { cluster, groups, first, access } => {
                 self.bootstrap(*cluster, *groups, first, access.as_ref())
             }
@@ -116,36 +108,29 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             }
             Command::RevokeToken { hash } => self.revoke_token(hash),
             Command::SetVoters { group, nodes } => self.set_voters(*group, nodes),
-        }
-    }
-
-    fn run_extension(&mut self, extension: &Extension) -> Result<Reply> {
-        match *extension {
-            Extension::SetAuthority(ref set) => self.set_authority(set),
-            Extension::SetRounds(ref set) => self.set_rounds(set),
-            Extension::Adopt(ref adopt) => self.adopt(adopt),
-            Extension::ClaimKeys(ref claim) => self.claim_keys(claim),
-            Extension::SetShortfall(ref set) => self.set_shortfall(set),
-            Extension::Reconcile(ref command) => self.reconcile(command),
-            Extension::RequeueTail(tail) => {
+            Command::SetAuthority(set) => self.set_authority(set),
+            Command::SetRounds(set) => self.set_rounds(set),
+            Command::Adopt(adopt) => self.adopt(adopt),
+            Command::ClaimKeys(claim) => self.claim_keys(claim),
+            Command::SetShortfall(set) => self.set_shortfall(set),
+            Command::Reconcile(command) => self.reconcile(command),
+            Command::RequeueTail(tail) => {
                 self.recall(tail.queue, tail.worker, tail.kept_upto, tail.cursor(), tail.limit)
             }
-            Extension::RedriveFrom(ref it) => {
+            Command::RedriveFrom(it) => {
                 self.redrive(it.queue, it.key.as_ref(), it.reason.as_deref(), it.limit, Some(it.first()))
             }
-            Extension::Repeat(ref repeat) => self.repeat(repeat),
-            Extension::SkipNumbers(skip) => self.skip_numbers(skip),
-            Extension::FilteredPut(ref put) => self.put_filtered(put),
-            Extension::SetPlacement(ref set) => self.set_placement(set),
-            Extension::Shards(ref command) => self.run_for_shards(command),
-            Extension::CompleteVisits(ref with) => match with.complete() {
+            Command::Repeat(repeat) => self.repeat(repeat),
+            Command::SkipNumbers(skip) => self.skip_numbers(*skip),
+            Command::FilteredPut(put) => self.put_filtered(put),
+            Command::SetPlacement(set) => self.set_placement(set),
+            Command::Shards(command) => self.run_for_shards(command),
+            Command::CompleteVisits(with) => match with.complete() {
                 Some(Command::Complete { queue, consumer, completions, released_upto }) => {
                     self.complete(queue, consumer, &completions, released_upto, &with.visits)
                 }
                 _ => Ok(Reply::Refused(Refusal::Invalid("visits need a Complete command".to_owned()))),
             },
-            #[cfg(test)]
-            Extension::Example(ref name) => self.set_checkpoint(name, None, Some(&Bytes::new()), 0, None),
         }
     }
 

@@ -25,7 +25,6 @@ pub(super) const PLAIN_RANK: u32 = 1;
 
 impl SeenFilter {
     /// The positions of the messages that may be duplicates. Reads no rows.
-    #[doc(hidden)]
     pub fn candidates(&self, queue: QueueId, messages: &[NewMessage]) -> Vec<usize> {
         if messages.len() > limits::PUT_MESSAGES {
             return Vec::new();
@@ -38,7 +37,6 @@ impl SeenFilter {
 
     /// For each message, whether it is among the `candidates` and putting it would change nothing. `reader` may be the live
     /// engine.
-    #[doc(hidden)]
     pub fn duplicates(
         &self,
         reader: &dyn Reader,

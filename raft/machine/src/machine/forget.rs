@@ -16,7 +16,6 @@ use crate::command::{QueueConfig, QueueId, Refusal, Reply};
 
 impl QueueConfig {
     /// Whether idle keys can be forgotten. Budgets and a crawl's requeueing need what each key was charged.
-    #[doc(hidden)]
     pub fn forgets_keys(&self) -> bool {
         !self.finishes
             && [self.unit_budget, self.byte_budget, self.key_unit_budget, self.key_byte_budget] == [None; 4]

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     codec::{decode_reply, encode_reply},
-    command::{ClientId, Command, Operation, Refusal, Reply},
+    command::{ClientId, Command, Refusal, Reply},
 };
 
 /// Extra replies kept beyond the window, so that they are evicted in batches.
@@ -42,18 +42,16 @@ impl ApplyContext<'_, '_> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn once(&mut self, id: ClientId, sequence: u64, operation: &Operation) -> Result<Reply> {
+    pub(super) fn once(&mut self, id: ClientId, sequence: u64, command: &Command) -> Result<Reply> {
         let fit = !matches!(
-            operation,
-            Operation::Once { .. }
-                | Operation::Plain(
-                    Command::Claim { .. }
-                        | Command::ClaimBounded { .. }
-                        | Command::Attach { .. }
-                        | Command::KeepAlive { .. }
-                        | Command::Tick
-                        | Command::OpenClient { .. }
-                )
+            command,
+            Command::Once { .. }
+                | Command::Claim { .. }
+                | Command::ClaimBounded { .. }
+                | Command::Attach { .. }
+                | Command::KeepAlive { .. }
+                | Command::Tick
+                | Command::OpenClient { .. }
         );
         if !fit || sequence == 0 {
             return Ok(Reply::Refused(Refusal::Invalid(
@@ -76,7 +74,7 @@ impl ApplyContext<'_, '_> {
             self.store_client(id, client)?;
             return Ok(decode_reply(reply.into())?);
         }
-        let reply = self.run(operation)?;
+        let reply = self.run(command)?;
         let bytes = encode_reply(&reply);
         client.bytes = client.bytes.saturating_add(bytes.len() as u64);
         client.high = client.high.max(sequence);

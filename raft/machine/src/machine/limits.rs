@@ -1,8 +1,6 @@
 //! Limits on the size of a command and on its work. An oversized command or message is rejected, and excess work is left to
 //! the next command. Replicas with different limits would diverge, so a change needs a new log entry version.
 
-pub use crate::compat::limits::*;
-
 /// Bytes of a queue's or checkpoint's name.
 pub const NAME_BYTES: usize = 255;
 /// Bytes of a message's key.
@@ -127,8 +125,6 @@ pub(crate) const OUTBOX_BYTES: u64 = 1 << 30;
 /// A batch of an outbox ends with the message that reaches this size.
 pub(crate) const BATCH_BYTES: usize = 128 << 10;
 /// A delivery from an outbox ends with the batch that reaches this size.
-#[doc(hidden)]
 pub const DELIVERY_BYTES: usize = 384 << 10;
 /// Batches of one delivery.
-#[doc(hidden)]
 pub const DELIVERY_BATCHES: usize = 1_024;

@@ -53,7 +53,7 @@ pub use overlay::{Overlay, Records};
 pub use seen::SeenFilter;
 use tables::Tables;
 
-use crate::command::{Entry, FirstNode, Operation, Reply, TokenHash};
+use crate::command::{Entry, FirstNode, Reply, TokenHash};
 
 /// The state machine of one group. It holds only state derived from the rows, so it can be recreated at any time.
 pub struct Machine {
@@ -78,25 +78,11 @@ impl Machine {
     /// consecutive entries.
     pub fn apply(&mut self, store: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Vec<Reply>> {
         let mut context = ApplyContext::begin(store, self.tables, &self.seen, index, entry.stamp)?;
-        entry.commands.iter().map(|command| context.run_command(command)).collect()
-    }
-
-    /// As [`Self::apply`], for an entry from [`decode_operations`](crate::codec::decode_operations).
-    #[doc(hidden)]
-    pub fn apply_operations(
-        &mut self,
-        store: &mut Overlay<'_>,
-        index: u64,
-        stamp: u64,
-        operations: &[Operation],
-    ) -> Result<Vec<Reply>> {
-        let mut context = ApplyContext::begin(store, self.tables, &self.seen, index, stamp)?;
-        operations.iter().map(|operation| context.run(operation)).collect()
+        entry.commands.iter().map(|command| context.run(command)).collect()
     }
 
     /// Rebootstraps restored rows of group 0, which have no log yet, as a new cluster with the node `first`. Removes nodes,
     /// tokens, desired voters and the CA record.
-    #[doc(hidden)]
     pub fn refound(
         &mut self,
         store: &mut Overlay<'_>,

@@ -1,6 +1,6 @@
 //! Opens a node's identity, storage and groups. The first node also bootstraps the cluster.
 
-use std::sync::{Arc, Mutex, atomic::AtomicBool};
+use std::sync::{Arc, atomic::AtomicBool};
 
 use dolomedes_netproto::peer::{Member, PeerClient, SNAPSHOT_RATE, monitor::PathMonitor};
 use dolomedes_storage::{
@@ -11,6 +11,7 @@ use dolomedes_storage::{
     rocks::RocksEngine,
     watermark::Watermark,
 };
+use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, watch},
@@ -34,7 +35,7 @@ use super::{
 use crate::{
     command::{Bootstrapped, Command, FirstNode, Incarnation, Reply},
     group::{GroupStart, SubmitError, batch_heartbeats},
-    version::{self, MAX_CLUSTER_VERSION},
+    version::{self, MAX_CLUSTER_VERSION, MIN_CLUSTER_VERSION},
 };
 
 /// A node's shared part, its directory, and its tasks.
@@ -52,6 +53,13 @@ pub(super) fn spawn(
     runtime.spawn(open(dir, config, start, options))
 }
 
+async fn blocking<T: Send + 'static>(
+    open: impl FnOnce() -> dolomedes_storage::Result<T> + Send + 'static,
+) -> dolomedes_storage::Result<T> {
+    let opened = tokio::task::spawn_blocking(open).await;
+    opened.map_err(|error| Error::Engine(format!("opening the data directory failed: {error}")))?
+}
+
 /// Opens storage and groups, and starts the background tasks.
 async fn open(
     mut dir: DataDir,
@@ -64,24 +72,32 @@ async fn open(
     let seeds = std::mem::take(&mut config.joining);
     let life = Incarnation { starts: config.starts, mark: fastrand::u64(..) };
     let identity = identity(&mut dir, &config, start)?;
-    let bounds = options.engine;
-    let (watermark_path, db) = (dir.floor(), dir.db());
-    let storage = tokio::task::spawn_blocking(move || {
-        let floor = Watermark::open(watermark_path, identity.node_id)?;
-        Ok::<_, Error>((floor, RocksEngine::open_with_unlogged_writes(db, bounds)?))
-    });
-    let (floor, engine) = storage
-        .await
-        .map_err(|error| Error::Engine(format!("opening the data directory failed: {error}")))??;
+    let local = Member { cluster: identity.cluster, node: identity.node_id };
+    let new_client = || PeerClient::new(local, options.security.clone(), Handle::current(), SNAPSHOT_RATE);
+
+    let (floor_path, db, bounds) = (dir.floor(), dir.db(), options.engine);
+    let mut floor = blocking(move || Watermark::open(floor_path, identity.node_id)).await?;
+    if floor.cluster_version() < MIN_CLUSTER_VERSION {
+        let check = upgrade::refuse_older_members(new_client(), identity.node_id, &config.members);
+        check.await.map_err(ClusterError::Start)?;
+    }
+    let (floor, engine) = blocking(move || {
+        let engine = RocksEngine::open_with_unlogged_writes(db, bounds)?;
+        if floor.cluster_version() < MIN_CLUSTER_VERSION {
+            floor.raise_cluster_version(MIN_CLUSTER_VERSION)?;
+        }
+        Ok((floor, engine))
+    })
+    .await?;
     // Only now: a directory that this binary cannot open stays unchanged.
     config.save(dir.path())?;
+
     let cluster_version = floor.cluster_version();
     let (floor, work) = (Arc::new(Mutex::new(floor)), engine.work());
     let rocks = Arc::new(engine);
     let engine: Arc<dyn Engine> = rocks.clone();
     let sync = LogSync::start(engine.clone())?;
-    let local = Member { cluster: identity.cluster, node: identity.node_id };
-    let peers = PeerClient::new(local, options.security.clone(), Handle::current(), SNAPSHOT_RATE);
+    let peers = new_client();
     peers.raise_cluster_version(cluster_version);
     let directory = Directory::open(identity.node_id, &config, dir.path(), peers.clone());
     if start == ClusterStart::Again {
@@ -91,8 +107,7 @@ async fn open(
     welcome.await.map_err(ClusterError::Start)?;
     let last_group = groups::load_last(dir.path(), config.groups)?;
     part::take_over(&dir, identity.node_id, &config, &peers, (&engine, &sync), last_group).await?;
-    rebuild::carry_out(dir.path(), &sync, identity.node_id, last_group, cluster_version, (options.clock)())
-        .await?;
+    rebuild::carry_out(dir.path(), &sync, identity.node_id, last_group, (options.clock)()).await?;
     let transport = batch_heartbeats(Arc::new(peers.clone()));
     let (snapshots, shared_floor, initial) = (dir.snapshots(), floor.clone(), config.groups);
     let (clock, group_options) = (options.clock.clone(), options.group.clone());

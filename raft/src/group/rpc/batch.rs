@@ -1,20 +1,15 @@
 //! Sends the heartbeats of a node's groups to each peer in one request. They are due at the same moment, and a request
 //! costs more than a heartbeat does. Each group still gets its own answer.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::{Lane, NodeNumber, PeerError, PeerStream, Pending, Transport};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::wire;
 
-/// The cluster version that introduced batches.
-const SINCE: u32 = 3;
 /// How long the first heartbeat waits for the others.
 const WINDOW: Duration = Duration::from_millis(1);
 
@@ -22,7 +17,6 @@ type Answer = Result<Bytes, PeerError>;
 type Batch = Vec<(Bytes, oneshot::Sender<Answer>)>;
 
 /// A transport that all groups of a node share, so that their heartbeats are batched.
-#[doc(hidden)]
 pub fn batch_heartbeats(transport: Arc<dyn Transport>) -> Arc<dyn Transport> {
     Arc::new(Batching { transport, batches: Arc::default() })
 }
@@ -35,13 +29,9 @@ struct Batching {
 }
 
 impl Batching {
-    fn batches(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, Batch>> {
-        self.batches.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn send(self, to: NodeNumber, deadline: Duration) {
         tokio::time::sleep(WINDOW).await;
-        let batch = self.batches().remove(&to).unwrap_or_default();
+        let batch = self.batches.lock().remove(&to).unwrap_or_default();
         let (requests, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let answer = self.transport.call(to, Lane::Control, wire::encode_batch(&requests), deadline).await;
         let answers = answer.and_then(|answer| {
@@ -61,11 +51,8 @@ impl Batching {
 
 impl Transport for Batching {
     fn call_batched(&self, to: NodeNumber, request: Bytes, deadline: Duration) -> Pending<Answer> {
-        if self.cluster_version() < SINCE {
-            return self.call(to, Lane::Control, request, deadline);
-        }
         let (caller, answer) = oneshot::channel();
-        let mut batches = self.batches();
+        let mut batches = self.batches.lock();
         let batch = batches.entry(to).or_default();
         batch.push((request, caller));
         if batch.len() == 1 {
@@ -78,10 +65,6 @@ impl Transport for Batching {
 
     fn call(&self, to: NodeNumber, lane: Lane, request: Bytes, deadline: Duration) -> Pending<Answer> {
         self.transport.call(to, lane, request, deadline)
-    }
-
-    fn cluster_version(&self) -> u32 {
-        self.transport.cluster_version()
     }
 
     fn round_trip(&self, node: NodeNumber) -> Duration {

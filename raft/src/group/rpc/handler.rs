@@ -1,15 +1,12 @@
 //! Handles incoming Raft RPCs. A node's groups share one transport, and each request names its group.
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use dolomedes_netproto::peer::{Handler, Lane, NodeNumber, PeerStream, Pending};
 use futures_util::{StreamExt, future::join_all, stream};
 use openraft::raft::{VoteRequest, VoteResponse};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     runtime::Handle,
     sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},
@@ -64,7 +61,7 @@ impl GroupHandler {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Endpoint>>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        self.groups.lock()
     }
 
     fn find(&self, group: u32) -> Result<Arc<Endpoint>, String> {
@@ -181,12 +178,8 @@ impl Endpoint {
         }
     }
 
-    fn streams(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, AbortHandle>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(in crate::group) fn close(&self) {
-        for (_, stream) in std::mem::take(&mut *self.streams()) {
+        for (_, stream) in std::mem::take(&mut *self.streams.lock()) {
             stream.abort();
         }
     }
@@ -310,7 +303,7 @@ impl Endpoint {
             take_appends(raft, gate, &stamper, &contact, from, stream).await;
             failover.on_stream_closed(from).await;
         });
-        if let Some(before) = self.streams().insert(from, serving.abort_handle()) {
+        if let Some(before) = self.streams.lock().insert(from, serving.abort_handle()) {
             before.abort();
         }
         Ok(())

@@ -13,7 +13,6 @@ use super::super::{
     types::{LogId, SnapshotMeta, Types, Vote},
 };
 use crate::command::LogTime;
-pub use crate::compat::wire::*;
 
 /// The first byte of every message.
 const VERSION: u8 = 1;

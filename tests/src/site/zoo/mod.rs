@@ -21,7 +21,6 @@ mod stalls;
 mod traps;
 
 use super::{Answer, Reply, Request, Site};
-pub use crate::compat::zoo::*;
 
 /// A misbehaving resource.
 #[derive(Clone, Copy, Debug)]

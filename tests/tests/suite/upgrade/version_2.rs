@@ -157,9 +157,8 @@ fn a_node_opens_and_finishes_its_job() {
     assert_fencing_token_grows(&cluster);
     assert_eq!(job_counts(&cluster), (FETCHED, PAGES - FETCHED));
 
-    // The absent worker keeps the cluster at version 2, and an export would wait for it.
+    // An export would wait for the absent worker.
     let status = cluster.status().unwrap();
-    assert_eq!(status["cluster_version"], 2);
     stdout(&cluster, &format!("cluster remove {}", status["nodes"][1]["id"]));
 
     let job = json(&cluster, "job show site");

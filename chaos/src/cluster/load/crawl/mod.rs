@@ -5,16 +5,17 @@ mod node;
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use bytes::Bytes;
-use dolomedes::{crawl::SchedulerLimits, politeness::PolitenessRules};
+use dolomedes_crawl::{crawl::SchedulerLimits, politeness::PolitenessRules};
 use dolomedes_raft::{
     command::{Command, QueueConfig, QueueId, QueueState, Reply, RequeueFrom},
     machine::read::QueueInfo,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -191,12 +192,12 @@ impl Crawl {
     }
 
     fn environment(&self) -> MutexGuard<'_, Environment> {
-        self.environment.lock().unwrap_or_else(PoisonError::into_inner)
+        self.environment.lock()
     }
 
     /// Records whether an incarnation is idle.
     fn set_idle(&self, crawler: (u64, u32), idle: bool) {
-        let mut idle_nodes = self.idle_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle_nodes = self.idle_nodes.lock();
         if idle {
             idle_nodes.insert(crawler)
         } else {
@@ -206,7 +207,7 @@ impl Crawl {
 
     /// Whether all nodes are up and idle.
     fn all_idle(&self) -> bool {
-        let idle_nodes = self.idle_nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle_nodes = self.idle_nodes.lock();
         let missing = !self.world.down().is_empty() || !self.world.lost().is_empty();
         let idle = |(node, group)| {
             self.world
@@ -245,7 +246,7 @@ impl Crawl {
         let mut found = Vec::new();
         for (files, _) in self.places().into_iter().filter_map(|(node, group)| self.world.files(node, group))
         {
-            match files.lock().unwrap_or_else(PoisonError::into_inner).records() {
+            match files.lock().records() {
                 Ok(records) => found.extend(records),
                 Err(Stop::Broken(violation)) => return Err(violation),
                 Err(Stop::Cut) => {}

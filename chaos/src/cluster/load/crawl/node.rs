@@ -1,11 +1,8 @@
-//! One node's share of the crawl. Models `dolomedes::jobs` and `dolomedes::crawl`.
+//! One node's share of the crawl. Models `dolomedes_server::jobs` and `dolomedes_crawl::crawl`.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use dolomedes::crawl::{HostScheduler, SchedulerLimits};
+use dolomedes_crawl::crawl::{HostScheduler, SchedulerLimits};
 use dolomedes_raft::{
     command::{
         Command, QueueState, Reply,
@@ -13,6 +10,7 @@ use dolomedes_raft::{
     },
     machine::read::QueueInfo,
 };
+use parking_lot::Mutex;
 use tokio::{task::JoinSet, time::sleep};
 
 use super::{Crawl, POLL, WORKERS};
@@ -94,7 +92,7 @@ impl Node {
         let at = Moment { true_ms, clock_ms: true_ms + true_ms / DRIFT, run };
         let sync_ms = self.crawl.world.sync_ms(self.number);
         let mut environment = self.crawl.environment();
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock();
         act(&mut Context {
             at,
             now: (self.clock)(),

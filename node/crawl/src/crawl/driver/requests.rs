@@ -1,13 +1,11 @@
 //! Spawns a task for each request that the scheduler starts.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Event, Run, TaskRef};
@@ -116,7 +114,7 @@ impl Run {
                     let sent = paced.then(|| Sent::new(host, &events));
                     // It may end while the visit still borrows it.
                     let permit = Mutex::new(permit);
-                    let permit = || permit.lock().unwrap_or_else(PoisonError::into_inner);
+                    let permit = || permit.lock();
                     let notify = || {
                         if let Some(permit) = &*permit() {
                             permit.on_sent();

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use dolomedes_document::url::canonical;
 use dolomedes_raft::{
     command::{
-        Extension,
+        Command,
         rounds::{Adopt, Adopted, Recurring},
     },
     group::Group,
@@ -82,14 +82,14 @@ pub(in crate::crawl) async fn from_records(
             }
             // In order, and together, so that they share log entries.
             let batches = urls.chunks(BATCH).map(|it| Adopt { queue, messages: it.to_vec(), last: false });
-            futures_util::future::try_join_all(batches.map(|it| submit(&frontier, Extension::Adopt(it))))
+            futures_util::future::try_join_all(batches.map(|it| submit(&frontier, Command::Adopt(it))))
                 .await?;
             read += urls.len() as u64;
             watch.set_seeds_read(read);
         }
     }
     watch.set_seeds_read(0);
-    submit(&frontier, Extension::Adopt(Adopt { queue, messages: Vec::new(), last: true })).await
+    submit(&frontier, Command::Adopt(Adopt { queue, messages: Vec::new(), last: true })).await
 }
 
 /// Records do not say which scope root a URL came under, or whether a redirect's target is also linked. Such a URL is dependent

@@ -98,12 +98,11 @@ impl Stages {
 
         let missed = std::mem::take(&mut compared.missed);
         if !missed.is_empty()
-            && let Err(again) = Box::pin(self.keys.report_missed(plan, rules.as_deref(), missed, draft)).await
+            && let Err(again) = Box::pin(self.keys.report_missed(plan, missed)).await
         {
             return again.into();
         }
 
-        links.messages.extend(self.comparer.next_legacy_visit(plan, &draft.page));
         let mut visited = self.recorder.record(plan, Parts { end, links, compared, exchange, extras }, draft);
         if let Some(record) = &mut visited.record {
             record._room = room;

@@ -182,7 +182,7 @@ impl Stages {
             }
             _ => None,
         };
-        page.reading.listing = listings::review(output, self.links.has_rounds);
+        page.reading.listing = listings::review(output);
         // The response may stay the same while its DOM changes.
         page.reading.listing.reads_again |= rendered.is_some_and(|it| it.fetched.is_some());
 

@@ -50,7 +50,7 @@ impl Source<'_> {
             Some(reason) if *is_link || reason == SkipReason::Logout && !is_file => {
                 return LinkVerdict::Skipped(reason);
             }
-            Some(_) if rules.has_rounds => {
+            Some(_) => {
                 deliberate = Request { is_deliberate: true, ..request.clone() };
                 &deliberate
             }
@@ -74,7 +74,7 @@ impl Source<'_> {
         // A listing's next page goes ahead of the last visits of its former pages, which may hold the same keys.
         let usual = if is_file { TOP_PRIORITY } else { message.priority.max(is_next_page.into()) };
         message.priority = below_redirects(priority.unwrap_or(usual), request);
-        if rules.has_rounds && (dependent || rank > 0) {
+        if dependent || rank > 0 {
             let hints = Recurring { dependent, round: self.round, rank, ..Recurring::wrap(&message.payload) };
             message.payload = hints.to_payload();
         }

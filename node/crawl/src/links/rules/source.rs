@@ -98,17 +98,13 @@ impl<'a> Source<'a> {
         request: &Request,
         fingerprint: u128,
     ) -> NewMessage {
-        let spelling =
-            written.filter(|_| self.rules.has_rounds).and_then(|written| task::spelling(written, url));
+        let spelling = written.and_then(|written| task::spelling(written, url));
         detailed_message(url, &Details::new(spelling, request), task, fingerprint)
     }
 
     /// Marks the message of a redirect's target, which is revisited only when a redirect leads there again. `subject`: the URL
     /// that it is another request for.
     pub(crate) fn dependent(&self, message: NewMessage, subject: Option<u128>) -> NewMessage {
-        if !self.rules.has_rounds {
-            return message;
-        }
         let (subject, rank) = (subject.map(Into::into), self.rules.rank(self.task.depth));
         let hints = Recurring {
             dependent: true,
@@ -261,8 +257,7 @@ impl<'a> Source<'a> {
     ) -> LinkVerdict {
         let rules = self.rules;
         // The frontier must hear of a link once for each rank, and of every time of change.
-        let rank = if rules.has_rounds { rules.rank(depth) } else { 0 };
-        let lastmod = lastmod.filter(|_| (rules.uses_lastmod || rules.reports_lastmod) && rules.has_rounds);
+        let rank = rules.rank(depth);
         let modified_ms = lastmod.and_then(|text| modified_ms(text, self.now_ms)).unwrap_or(0);
         let is_known =
             |fingerprint| modified_ms == 0 && rules.known.contains(known::entry(fingerprint, rank));
@@ -298,13 +293,12 @@ impl<'a> Source<'a> {
             message.priority = if is_asset { TOP_PRIORITY } else { message.priority.min(TOP_PRIORITY - 1) };
         }
         // A seed's links are queued before the sitemap is read, and only a wrapped message can take its date then.
-        let awaits_date =
-            rules.reports_lastmod && rules.sitemaps && self.task.is_seed() && self.root.is_none();
+        let awaits_date = rules.sitemaps && self.task.is_seed() && self.root.is_none();
         if rank > 0 || modified_ms > 0 || awaits_date {
             message.payload = Recurring {
                 rank,
                 modified_ms,
-                reports_modified: rules.reports_lastmod && modified_ms > 0,
+                reports_modified: modified_ms > 0,
                 ..Recurring::wrap(&message.payload)
             }
             .to_payload();

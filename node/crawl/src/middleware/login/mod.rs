@@ -9,8 +9,7 @@ mod settings;
 
 use std::{sync::Arc, time::Duration};
 
-use dolomedes_document::scan::ContentType;
-use dolomedes_document::url::AsWritten as _;
+use dolomedes_document::{scan::ContentType, url::AsWritten as _};
 use dolomedes_items::on_pool;
 use dolomedes_netproto::fetch::{FailureKind, Fetched, redirect};
 use dolomedes_rules::Page;
@@ -110,7 +109,7 @@ pub(super) struct Login {
     settings: Arc<Settings>,
     /// The hosts that may get the password, besides that of the login page.
     hosts: Vec<String>,
-    origins: std::sync::Mutex<LruCache<String, Arc<Mutex<Origin>>>>,
+    origins: parking_lot::Mutex<LruCache<String, Arc<Mutex<Origin>>>>,
 }
 
 /// Why a response may be the one that a visitor without a session gets.
@@ -239,7 +238,7 @@ impl Login {
     }
 
     fn origin(&self, url: &Url) -> Arc<Mutex<Origin>> {
-        let mut origins = self.origins.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut origins = self.origins.lock();
         if origins.len() > MAX_ORIGINS {
             origins.pop_lru();
         }

@@ -12,15 +12,11 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, fmt, sync::Arc};
 
 use dolomedes_options::clock::Clock;
-use dolomedes_raft::{cluster::ClusterNode, timer};
+use dolomedes_raft::cluster::ClusterNode;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{
     sync::{Notify, oneshot},
@@ -40,11 +36,8 @@ pub(crate) use self::{
 };
 use super::{FetchResult, PolitenessRules};
 
-/// The cluster version that introduced the arbiter.
-const SINCE: u32 = 4;
 /// Stands for the arbiter in a node's [`robots::Store`].
 const ARBITER: u64 = 0;
-const VERSION_POLL: Duration = Duration::from_millis(100);
 
 /// A node's handle to the shared limits. Cheap to clone.
 #[derive(Clone)]
@@ -101,12 +94,9 @@ impl SharedHosts {
         let arbiter = Mutex::new(Arbiter::default());
         node.set_arbiter(Box::new(move |from, request| {
             let report = Report::decode(request).ok()?;
-            let mut arbiter = arbiter.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut arbiter = arbiter.lock();
             Some(arbiter.handle(from, report, clock.now_ms()).encode_to_vec().into())
         }));
-        while node.cluster_version() < SINCE {
-            timer::next_tick(VERSION_POLL).await;
-        }
         self.with_state(|state, now| state.table.set_has_arbiter(true, now));
         loop {
             let next = self.with_state(|state, _| {
@@ -124,9 +114,7 @@ impl SharedHosts {
     /// For a node that stops, so that the others need not wait for its turns to expire.
     pub async fn return_turns(&self, node: &ClusterNode) {
         self.with_state(|state, now| state.table.return_turns(now));
-        if node.cluster_version() >= SINCE {
-            self.report(node).await;
-        }
+        self.report(node).await;
     }
 
     /// Queues a request to the origin `host`. It is refused as soon as it cannot start by `deadline`.
@@ -182,7 +170,7 @@ impl SharedHosts {
 
     /// Runs `change` with the time, then hands out the verdicts and wakes the loops that would sleep too long.
     fn with_state<T>(&self, change: impl FnOnce(&mut State, u64) -> T) -> T {
-        let state = &mut *self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = &mut *self.0.state.lock();
         let result = change(state, self.0.clock.now_ms());
         for (ticket, verdict) in state.table.verdicts.drain(..) {
             if let Some(waiter) = state.waiters.remove(&ticket) {

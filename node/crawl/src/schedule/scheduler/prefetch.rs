@@ -43,7 +43,6 @@ impl Prefetch {
     }
 }
 
-#[doc(hidden)]
 impl HostScheduler {
     /// Lets each host lease as many URLs as its rate needs.
     pub fn enable_prefetch(&mut self) {

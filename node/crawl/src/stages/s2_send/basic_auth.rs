@@ -3,10 +3,11 @@
 //! A 401 means a wrong password, or a section that the account may not see. A *control page* tells them apart: one that the
 //! site serves with the password and not without it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use http::{HeaderMap, Method, StatusCode, header};
 use lru::LruCache;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use url::Url;
 use xxhash_rust::xxh3::xxh3_64;
@@ -35,7 +36,7 @@ impl Accounts {
     pub(crate) fn of(&self, headers: &HeaderMap) -> Option<Arc<Account>> {
         let value = headers.get(header::AUTHORIZATION).filter(|value| value.is_sensitive())?.as_bytes();
         let id = value.get(..6)?.eq_ignore_ascii_case(b"basic ").then(|| xxh3_64(value))?;
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.0.lock();
         if accounts.len() > MAX_ACCOUNTS {
             accounts.pop_lru();
         }
@@ -83,10 +84,6 @@ fn folder(url: &Url) -> &str {
 }
 
 impl Account {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) async fn send(&self, sender: &Sender<'_>, call: Call<'_>) -> Reply {
         let origin = call.request.url.origin().ascii_serialization();
         self.send_within_budget(sender, call).await.unwrap_or_else(|cause| Reply::withheld(&origin, &cause))
@@ -96,7 +93,7 @@ impl Account {
         let attempts = &sender.requester.attempts;
         let guard = self.turn.lock().await;
         // The request before may have had its password accepted during that wait.
-        let mut turn = (!self.state().is_accepted).then_some(guard);
+        let mut turn = (!self.state.lock().is_accepted).then_some(guard);
         let mut is_paused = false;
         let mut is_private = false;
         if turn.is_some()
@@ -113,7 +110,7 @@ impl Account {
                 return Err(withheld);
             }
             is_private = is_refusal(&sender.exchange(without_password(&call)).await);
-            if is_private && !self.state().may_try(&call.request.url) {
+            if is_private && !self.state.lock().may_try(&call.request.url) {
                 return Err(withheld);
             }
             sleep(call.pause).await;
@@ -121,7 +118,7 @@ impl Account {
         let mut reply = sender.exchange(call.clone()).await;
         if is_refusal(&reply) {
             reply.release_room();
-            self.state().note_refusal(&call.request.url);
+            self.state.lock().note_refusal(&call.request.url);
             if turn.is_none() {
                 turn = Some(self.turn.lock().await);
             }
@@ -130,7 +127,7 @@ impl Account {
                 match self.ask_control_page(sender, &call).await {
                     Some(control) if is_served(&control) => attempts.succeed(self.id).await?,
                     Some(control) if is_refusal(&control) => {
-                        self.state().has_served = false;
+                        self.state.lock().has_served = false;
                         attempts.add_refusal(self.id).await?;
                     }
                     _ => {}
@@ -138,7 +135,7 @@ impl Account {
             }
         } else if is_served(&reply) && is_private {
             attempts.succeed(self.id).await?;
-            self.state().control = Some(call.request.url.clone());
+            self.state.lock().control = Some(call.request.url.clone());
         } else if is_served(&reply) && !call.is_robots && !is_paused {
             self.accept(&call);
         }
@@ -150,7 +147,7 @@ impl Account {
         fn section(url: &Url) -> (Option<&str>, Option<&str>) {
             (url.host_str(), url.path().split('/').nth(1))
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_accepted = true;
         state.has_served = true;
         if call.request.method == Method::GET && call.round.is_some() {
@@ -166,12 +163,12 @@ impl Account {
     /// Sends the password at most once. `None` if there is no control page.
     async fn ask_control_page(&self, sender: &Sender<'_>, refused: &Call<'_>) -> Option<Reply> {
         let (mut control, mut candidates) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             (state.control.take(), std::mem::take(&mut state.candidates))
         };
         let referrer = refused.referrer.and_then(|text| Url::parse(text).ok());
         candidates.splice(..0, referrer.filter(|url| url.origin() == refused.request.url.origin()));
-        candidates.retain(|url| !self.state().refused.contains(url));
+        candidates.retain(|url| !self.state.lock().refused.contains(url));
         let call_for = |url: &Url| {
             let mut call = refused.sibling(url.clone());
             let password = refused.request.headers.get(header::AUTHORIZATION);
@@ -188,7 +185,7 @@ impl Account {
         let url = control?;
         sleep(refused.pause).await;
         let reply = sender.exchange(call_for(&url)).await;
-        self.state().control = is_served(&reply).then_some(url);
+        self.state.lock().control = is_served(&reply).then_some(url);
         Some(reply)
     }
 }

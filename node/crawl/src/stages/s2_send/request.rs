@@ -1,21 +1,17 @@
 //! Sends a crawl's requests: sets up the fetcher, handles cookies, and fetches robots.txt through its
 //! redirects.
 
-use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use dolomedes_document::url::AsWritten as _;
-use dolomedes_document::usage::Purpose;
+use dolomedes_document::{url::AsWritten as _, usage::Purpose};
 use dolomedes_netproto::fetch::{
     Cut, Deadlines, FetchFailure, Fetched, FetcherConfig, HttpVersions, Limits, MinRate, Request,
     StaticNames, cookies::CookieJar, redirect,
 };
 use dolomedes_options::{HttpChoice, clock::Clock, redact::is_credential};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use parking_lot::Mutex;
 use url::Url;
 
 use super::{
@@ -220,7 +216,7 @@ impl Requester {
     /// Warns once for each origin that it gets no credentials.
     pub(crate) fn report_plain_http(&self, url: &Url) {
         let origin = url.origin().ascii_serialization();
-        let mut reported = self.withheld_from.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.withheld_from.lock();
         if reported.len() < MAX_REPORTED_ORIGINS && reported.insert(origin.clone()) {
             (self.announce)(format!(
                 "warning: {origin} is not encrypted, so it gets no credentials; to send them anyway, name it with http:// \
@@ -316,6 +312,7 @@ impl Requester {
     pub(crate) fn without_rules(&self) -> RobotsFetched {
         let verdict = RobotsVerdict::from_answer(
             RobotsAnswer::RedirectsExceeded,
+            None,
             &self.robots,
             None,
             self.clock.now_ms(),
@@ -352,6 +349,7 @@ impl Requester {
         if let Err(cause) = Box::pin(self.add_tdmrep(host_key, &mut fetched.verdict, pause, sent)).await {
             fetched.verdict = RobotsVerdict::from_answer(
                 RobotsAnswer::Unreachable,
+                None,
                 &self.robots,
                 previous.as_deref(),
                 self.clock.now_ms(),
@@ -369,7 +367,7 @@ impl Requester {
         sent: &(dyn Fn() + Send + Sync),
     ) -> RobotsFetched {
         let verdict = |answer: RobotsAnswer<'_>, url: Option<&Url>| {
-            RobotsVerdict::from_answer_at(answer, url, &self.robots, previous, self.clock.now_ms())
+            RobotsVerdict::from_answer(answer, url, &self.robots, previous, self.clock.now_ms())
         };
         let mut fetched = self.without_rules();
         let Ok(mut url) = Url::parse(host_key).and_then(|host| host.join("/robots.txt")) else {

@@ -1,10 +1,9 @@
 //! What the scripts of rendered pages leave for later pages: cookies and local storage.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use dolomedes_browser::Storage;
 use http::{HeaderMap, header};
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use url::{Origin, Url};
 
 use super::request::Requester;
@@ -25,7 +24,7 @@ impl Default for LocalStorage {
 
 impl LocalStorage {
     fn lock(&self) -> MutexGuard<'_, LruCache<(Origin, u64), Storage>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn get(&self, url: &Url, round: u64) -> Storage {

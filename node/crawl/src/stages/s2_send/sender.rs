@@ -1,6 +1,6 @@
 //! The end of the middleware chain: adds credentials and cookies, and sends through the fetcher of the chosen proxy.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dolomedes_netproto::fetch::{
     ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions,
@@ -9,6 +9,7 @@ use dolomedes_netproto::fetch::{
 use dolomedes_rules::secrets;
 use http::{HeaderName, HeaderValue, header};
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::Url;
 
 use super::request::Requester;
@@ -45,7 +46,7 @@ impl Fetchers {
 
     fn get(&self, proxy: Option<Url>) -> Result<Fetcher, ConfigError> {
         let Some(proxy) = proxy else { return Ok(self.default.clone()) };
-        let mut proxied = self.proxied.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut proxied = self.proxied.lock();
         if proxied.len() > MAX_PROXIES {
             proxied.pop_lru();
         }

@@ -1,12 +1,10 @@
 //! Turns a redirect into a crawl's next message.
 
-use std::{
-    num::NonZeroUsize,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{num::NonZeroUsize, sync::Arc};
 
 use dolomedes_sink::record::{SkipReason, UrlOutcome};
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::{Position, Url};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -153,12 +151,7 @@ impl Redirects {
             return false;
         }
         let hash = xxh3_64(serde_json::json!(carried).to_string().as_bytes());
-        *self
-            .carried
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert((target, plan.round()), || hash)
-            != hash
+        *self.carried.lock().get_or_insert((target, plan.round()), || hash) != hash
     }
 
     fn report_sign_in(&self, target: &Url, draft: &mut Draft) {

@@ -3,7 +3,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -13,6 +13,7 @@ use dolomedes_document::url::host_key;
 use dolomedes_netproto::fetch::{FetchFailure, Fetched};
 use http::header;
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OnceCell;
 use url::Url;
 
@@ -90,7 +91,7 @@ impl<T> Cells<T> {
 }
 
 fn lock<T>(cells: &Mutex<T>) -> MutexGuard<'_, T> {
-    cells.lock().unwrap_or_else(PoisonError::into_inner)
+    cells.lock()
 }
 
 pub(super) struct Cache {

@@ -6,11 +6,7 @@ pub(crate) mod rendered;
 mod resources;
 mod verdicts;
 
-use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_browser as browser;
@@ -24,6 +20,7 @@ use dolomedes_netproto::fetch::{Cut, Fetched};
 use dolomedes_rules::{Content, ContentFormat, Page, RenderMode, Rendering, Request, Step};
 use dolomedes_sink::record::{RenderRecord, millis};
 use http::{HeaderValue, header};
+use parking_lot::Mutex;
 use url::Url;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -222,7 +219,7 @@ impl Renderer {
         let group = scripts ^ before.rules;
         let is_suspect =
             before.missing > 0 || response.body.len() < 1 << 20 && outline::is_bare(&fetched.text);
-        let verdicts = || Some(self.verdicts.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner));
+        let verdicts = || Some(self.verdicts.as_ref()?.lock());
         if verdicts().is_some_and(|mut verdicts| !verdicts.wants(&host, group, is_suspect)) {
             return Ok(None);
         }
@@ -248,7 +245,7 @@ impl Renderer {
     }
 
     fn idle_clicks(&self, steps: &[Step], counts: &[u32]) -> Vec<String> {
-        let mut used = self.used_clicks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = self.used_clicks.lock();
         let mut idle = Vec::new();
         for (step, count) in steps.iter().zip(counts).filter(|(step, _)| matches!(step, Step::Click { .. })) {
             if used.len() >= MAX_USED_CLICKS {

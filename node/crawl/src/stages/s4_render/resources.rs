@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Instant, SystemTime},
 };
 
@@ -18,6 +18,7 @@ use dolomedes_netproto::fetch::{Cut, FetchFailure, redirect};
 use dolomedes_options::redact::is_credential;
 use dolomedes_sink::record::SkipReason;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use url::Url;
 
@@ -137,15 +138,11 @@ impl<'a> Resources<'a> {
     }
 
     pub(super) fn into_log(self) -> Log {
-        self.log.into_inner().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn log(&self) -> MutexGuard<'_, Log> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.into_inner()
     }
 
     fn add_asset(&self, url: Url) {
-        let mut log = self.log();
+        let mut log = self.log.lock();
         if self.renderer.lists_assets && log.assets.len() < MAX_LINKS && url.as_str().len() <= MAX_URL {
             log.assets.insert(url);
         }
@@ -186,7 +183,7 @@ impl<'a> Resources<'a> {
         );
         let is_reserved = usage.reserves(&self.requester.purposes, request.purpose == Purpose::Image);
         if is_reserved && request.purpose == Purpose::Data && same_site(&request.url, self.target.url) {
-            self.log().usage.add(usage);
+            self.log.lock().usage.add(usage);
         }
         is_reserved
     }
@@ -201,7 +198,7 @@ impl<'a> Resources<'a> {
             _ => {}
         }
         let number = {
-            let mut log = self.log();
+            let mut log = self.log.lock();
             log.requests = log.requests.saturating_add(1);
             log.requests
         };
@@ -217,7 +214,7 @@ impl<'a> Resources<'a> {
         let status = response.status.as_u16();
         let is_reserved = self.is_reserved(&request, &resource).await;
         {
-            let mut log = self.log();
+            let mut log = self.log.lock();
             log.bytes += response.body.len();
             log.has_reserved |= is_reserved;
             if !is_reserved {
@@ -251,7 +248,7 @@ impl<'a> Resources<'a> {
     }
 
     fn keep_reply(&self, number: u32, resource: &Arc<Resource>) {
-        let (Resource { url, response, .. }, mut log) = (&**resource, self.log());
+        let (Resource { url, response, .. }, mut log) = (&**resource, self.log.lock());
         let start = response.body.trim_ascii_start().get(..5).unwrap_or_default();
         log.has_doubtful_data |= start.eq_ignore_ascii_case(b"<!doc") || start.eq_ignore_ascii_case(b"<html");
         let is_wanted = self
@@ -268,7 +265,7 @@ impl<'a> Resources<'a> {
     }
 
     fn report(&self, request: &Request, Problem { text, may_pass, status }: Problem) {
-        let mut log = self.log();
+        let mut log = self.log.lock();
         log.failed = log.failed.saturating_add(1);
         if !matches!(request.purpose, Purpose::Script | Purpose::Data | Purpose::Document) {
             return;
@@ -304,7 +301,7 @@ impl<'a> Resources<'a> {
                 Err(Problem::lasting("it looks like a logout; --follow-logout allows it"))
             }
             Some(_) => {
-                self.log().withheld.push(format!("{method} {}", action::pattern(&request.url)));
+                self.log.lock().withheld.push(format!("{method} {}", action::pattern(&request.url)));
                 Err(Problem::lasting("it may change the site; --follow-action allows it in a crawl"))
             }
         }
@@ -317,7 +314,7 @@ impl<'a> Resources<'a> {
             self.refuse_action(request)?;
         }
         let _slot = self.slots.acquire().await;
-        if self.log().bytes > MAX_BYTES {
+        if self.log.lock().bytes > MAX_BYTES {
             return Err(Problem::lasting("a page may load 64 MiB"));
         }
         if let Some(robots) = &renderer.robots {
@@ -366,7 +363,7 @@ impl<'a> Resources<'a> {
         {
             // The page holds tokens of the session that has ended, so only a new attempt can use the new one.
             let failures = Failures { any: true, may_pass: true };
-            let mut log = self.log();
+            let mut log = self.log.lock();
             (log.own_site, log.all_sites) = (failures, failures);
         }
         let mut response = reply.result?;

@@ -1,11 +1,6 @@
 //! Extraction during a crawl: the current version of the rules, and its reload from a file or from the cluster.
 
-use std::{
-    convert::Infallible,
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
 
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion};
@@ -13,6 +8,7 @@ use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::{ChangeBy, clock::Clock};
 use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem};
 use dolomedes_sink::sink::{Catalog, ColumnTypes};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::days::Days;
@@ -98,7 +94,7 @@ impl Extractor {
 
     /// The version for the next page.
     pub(crate) fn current(&self) -> Option<Arc<RuleVersion>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.lock().clone()
     }
 
     /// `None` if the rules do not depend on it.
@@ -281,10 +277,6 @@ impl Extractor {
         let installed = match read.map_err(anyhow::Error::msg).and_then(RuleVersion::parse) {
             Ok(new) if new.id == old.id => return,
             parsed => parsed.and_then(|new| {
-                if let Origin::Published(Frontier::Cluster(shared)) = &self.origin {
-                    let is_known = new.rules.cluster_version() <= shared.node.cluster_version().max(2);
-                    anyhow::ensure!(is_known, "they need a newer release on every node");
-                }
                 anyhow::ensure!(
                     self.renders || !new.rules.renders(),
                     "they need a browser; start the crawl again, or submit a new job with them"
@@ -320,7 +312,7 @@ impl Extractor {
         for rule in version.profiles.iter().filter(|rule| rule.calls) {
             self.watch.stats.rule_health().allow_idle(&rule.name);
         }
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(version));
+        *self.current.lock() = Some(Arc::new(version));
         Ok(id)
     }
 }

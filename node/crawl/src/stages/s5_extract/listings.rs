@@ -6,9 +6,7 @@ use crate::{stages::s1_plan::Plan, status::reporter::Reporter};
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Listing {
-    /// Whether the page makes requests with its data, other than for its next page.
-    pub has_dependents: bool,
-    /// Whether it makes requests that run only when it is read.
+    /// Whether the page makes requests that run only when it is read.
     pub makes_requests: bool,
     /// Whether the same body may give other results next time, so that a 304 would not do.
     pub reads_again: bool,
@@ -16,12 +14,11 @@ pub(crate) struct Listing {
     pub may_lack_next_page: bool,
 }
 
-pub(crate) fn review(output: &mut Output, has_rounds: bool) -> Listing {
+pub(crate) fn review(output: &mut Output) -> Listing {
     let next = output.found.next_page.as_ref();
     // A cursor in the URL is a plain link to the engine, but a recrawl must not repeat an old one.
     if let Some(next) = next
         && next.request.is_plain()
-        && has_rounds
     {
         output.found.extraction.follow.retain(|link| link.url != next.url);
         output.found.requests.push(next.clone());
@@ -34,7 +31,6 @@ pub(crate) fn review(output: &mut Output, has_rounds: bool) -> Listing {
     let keyed = output.held.iter().filter(|item| item.key.is_some()).count();
     let has_files = output.held.iter().any(|item| item.next_file().is_some());
     Listing {
-        has_dependents,
         makes_requests: has_dependents || next.is_some(),
         // A key may move to another page, a file or header may change, and a listing's end depends on the pages before it.
         reads_again: keyed > 1

@@ -1,11 +1,12 @@
 //! Judges a page that should belong to a listing but has no entries: is it the end, or is the listing broken?
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dolomedes_items::{Output, RuleVersion};
 use dolomedes_raft::command::inventory::Reach;
 use dolomedes_rules::{Ending, Problem};
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::Url;
 
 use crate::{
@@ -84,15 +85,11 @@ impl Ends {
 
     pub(crate) fn awaited(&self, plan: &Plan<'_>) -> Option<Awaited> {
         // A listing may redirect to any page, which is then not visited for it.
-        self.awaited
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&(plan.page(), !plan.work.task.via.is_empty()))
-            .cloned()
+        self.awaited.lock().get(&(plan.page(), !plan.work.task.via.is_empty())).cloned()
     }
 
     fn await_page(&self, page: (u128, bool), awaited: Awaited) {
-        let mut all = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.awaited.lock();
         all.put(page, awaited);
         if all.len() > MAX_AWAITED {
             all.pop_lru();

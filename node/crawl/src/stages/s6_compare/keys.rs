@@ -3,13 +3,10 @@
 use dolomedes_items::{Held, Missed, Output, RuleVersion};
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_raft::command::{
-    Command, Extension, QueueId,
+    Command, QueueId,
     inventory::Reach,
-    item_keys::{
-        ClaimItems, ClaimKeys, ItemClaim, KEPT_SINCE, KeyClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS,
-    },
+    item_keys::{ClaimItems, ItemClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
     reconcile::Step,
-    rounds,
 };
 use prost::Message as _;
 use tokio::sync::oneshot;
@@ -18,7 +15,7 @@ use crate::{
     frontier::{Answer, Frontier},
     politeness::FetchResult,
     schedule::scheduler::Feedback,
-    stages::{Again, Draft, s1_plan::Plan},
+    stages::{Again, s1_plan::Plan},
 };
 
 /// The approximate size of one command.
@@ -64,21 +61,10 @@ pub(crate) struct Keys {
     pub head: (Frontier, QueueId),
     pub worker: u64,
     pub only_changes: bool,
-    /// Whether a round may begin before the last has ended.
-    pub is_scheduled: bool,
-    /// False in a cluster of version 3, where each page decides what is gone.
-    pub is_reconciled: bool,
 }
 
 impl Keys {
-    fn command(&self, plan: &Plan<'_>, claims: &[ItemClaim]) -> Option<Command> {
-        let queue = self.head.1;
-        if !self.is_reconciled {
-            let claims =
-                claims.iter().map(|it| KeyClaim { key: it.key, digest: it.digest.clone() }).collect();
-            let claim = ClaimKeys { queue, owner: Some(plan.identity.into()), round: plan.round(), claims };
-            return Extension::ClaimKeys(claim).to_command(rounds::SINCE).ok();
-        }
+    fn command(&self, plan: &Plan<'_>, claims: &[ItemClaim]) -> Command {
         let claim = ClaimItems {
             page: plan.page().into(),
             round: plan.round(),
@@ -87,10 +73,10 @@ impl Keys {
             follows_loss: plan.revisit.granted.lost,
             url: plan.work.task.url.clone(),
             worker: self.worker,
-            wants_kept: self.head.0.has_version(KEPT_SINCE),
+            wants_kept: true,
             claims: claims.to_vec(),
         };
-        Some(Step::Claim(claim).to_command(queue))
+        Step::Claim(claim).to_command(self.head.1)
     }
 
     /// One verdict for each claim. Fails if the frontier is closed or the job gone, which ends the run anyway.
@@ -103,7 +89,7 @@ impl Keys {
         let largest = claims.iter().map(ItemClaim::encoded_len).max().unwrap_or(1);
         let mut verdicts = Vec::new();
         for claims in claims.chunks((COMMAND_BYTES / largest).clamp(1, MAX_CLAIMS)) {
-            let command = self.command(plan, claims).ok_or_else(|| Again::now("given_back"))?;
+            let command = self.command(plan, claims);
             let answer = match deferral.take_if(|_| largest * claims.len() <= MAX_DEFERRED_COMMAND) {
                 Some(deferral) => deferral.submit(command).await,
                 None => Some(self.head.0.submit(command).await),
@@ -144,10 +130,7 @@ impl Keys {
             items.push(item);
         }
         let mut verdicts = self.verdicts(plan, &claims, deferral).await?.into_iter();
-        // An attempt of an earlier round may have claimed the key without leaving a record.
-        let is_unsure =
-            !self.is_reconciled && self.is_scheduled && (plan.work.lost > 0 || plan.revisit.granted.lost);
-        let wants_unchanged = !self.only_changes && !plan.is_repeat() || is_unsure || plan.writes_all();
+        let wants_unchanged = !self.only_changes && !plan.is_repeat() || plan.writes_all();
         let mut kept = Vec::with_capacity(items.len());
         for mut item in items {
             if let Some(verdict) = item.key.and_then(|_| verdicts.next()) {
@@ -162,7 +145,7 @@ impl Keys {
                 }
                 item.turn = verdict.turn.try_into().ok();
                 if marks {
-                    item.version = self.is_reconciled.then_some(verdict.version);
+                    item.version = Some(verdict.version);
                     // The key may have been gone since the request began. `new` must sort after that, also by time.
                     if self.only_changes && verdict.previous.is_none() && plan.round() > 0 {
                         item.set_time(rfc3339_ms(wall_ms()));
@@ -177,30 +160,10 @@ impl Keys {
         Ok(kept)
     }
 
-    /// Hands the items that a page has lost to reconciliation. Without that, adds their `gone` lines.
-    pub(crate) async fn report_missed(
-        &self,
-        plan: &Plan<'_>,
-        rules: Option<&RuleVersion>,
-        missed: Vec<Missed>,
-        draft: &mut Draft,
-    ) -> Result<(), Again> {
-        let has_row = |item: &Missed| self.is_reconciled || item.label.missed_in.is_none();
-        let mut claims = Vec::new();
-        for item in missed.iter().filter(|item| has_row(item)) {
-            claims.push(ItemClaim { key: item.id.into(), digest: None, label: item.label.clone() });
-        }
-        let mut verdicts = self.verdicts(plan, &claims, &mut None).await?.into_iter();
-        if self.is_reconciled || !self.only_changes {
-            return Ok(());
-        }
-        let mut lines = draft.items.to_vec();
-        for item in &missed {
-            if !has_row(item) || verdicts.next().is_some_and(|verdict| verdict.granted) {
-                item.append_to(&mut lines, &draft.page.url, &draft.page.fetched_at, None, rules);
-            }
-        }
-        draft.items = lines.into();
-        Ok(())
+    /// Hands the items that a page has lost to reconciliation.
+    pub(crate) async fn report_missed(&self, plan: &Plan<'_>, missed: Vec<Missed>) -> Result<(), Again> {
+        let claim = |item: Missed| ItemClaim { key: item.id.into(), digest: None, label: item.label };
+        let claims = Vec::from_iter(missed.into_iter().map(claim));
+        self.verdicts(plan, &claims, &mut None).await.map(drop)
     }
 }

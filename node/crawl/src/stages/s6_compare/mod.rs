@@ -13,20 +13,19 @@ use dolomedes_items::{Comparison, Digests, Missed, RuleVersion};
 use dolomedes_options::ChangeBy;
 use dolomedes_raft::{
     command::{
-        NewMessage,
         inventory::{Coverage, Inventory, Reach},
         rounds::{Schedule, Visit},
         shortfalls::Shortfall,
     },
     machine::limits::PAYLOAD_BYTES,
 };
-use dolomedes_sink::record::{Capture, Change, Exchange, LargeBody, PageRecord, UrlOutcome};
+use dolomedes_sink::record::{Capture, Change, Exchange, LargeBody, UrlOutcome};
 use prost::Message as _;
 
 use self::{ends::Ends, reading::Reading};
 use crate::{
     config::CrawlConfig,
-    links::rules::{LinkRules, message},
+    links::rules::LinkRules,
     model::{
         contents::short,
         error_code::ErrorCode,
@@ -178,7 +177,7 @@ impl Comparer {
             }
             (Some(Found::NotModified), Some(last)) => {
                 last.set_confirmed(draft.page.last_modified.as_deref(), plan.revisit.granted.modified_ms);
-                unchanged_since = last.unchanged_since().filter(|_| self.links.reports_lastmod);
+                unchanged_since = last.unchanged_since();
                 plan.revisit.trust.used_in = Some(plan.round());
                 last.confirm(&mut draft.page);
                 confirmed.clone_from(&last.shortfalls);
@@ -249,10 +248,6 @@ impl Comparer {
             }
         }
         self.mark(plan, change, had_body && memory.body.is_none(), draft);
-        if listing.has_dependents && !self.links.is_reconciled && self.only_changes && plan.round() > 0 {
-            let text = "items of requests with carried values or a body are not marked `gone` when no page makes the request any more";
-            self.reporter.warn("recrawls", text.to_owned());
-        }
         // Other URLs are revisited only as often as the redirect, sitemap or listing that leads to them.
         let leads_on = links.leads_to.is_some()
             || listing.makes_requests
@@ -311,19 +306,5 @@ impl Comparer {
             draft.optional.change = change;
         }
         self.reporter.stats().count_change(draft.optional.change, has_lost_content);
-    }
-
-    /// The URL's next visit under `--every`, in a cluster that cannot have rounds yet.
-    pub(crate) fn next_legacy_visit(&self, plan: &Plan<'_>, record: &PageRecord) -> Option<NewMessage> {
-        let delay_ms = self.schedule.filter(|_| !self.links.has_rounds)?.min_ms;
-        let work = plan.work;
-        let of_round = |round| {
-            message(
-                &work.url,
-                &work.task,
-                self.links.fingerprint(&format!("{} round {round}", work.task.url)),
-            )
-        };
-        Some(plan.revisit.legacy.clone().unwrap_or_default().next(of_round, record, delay_ms))
     }
 }

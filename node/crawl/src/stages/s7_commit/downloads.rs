@@ -1,7 +1,7 @@
 //! `download: true`. An item travels in the requests for its files, one after the other, and is committed with the record of
 //! the last. So it waits in the frontier, and is written once whatever crashes.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dolomedes_document::url::AsWritten as _;
@@ -12,6 +12,7 @@ use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Download, Planned, Request};
 use dolomedes_sink::record::{SkipReason, StoredFile};
 use lru::LruCache;
+use parking_lot::Mutex;
 use url::Url;
 
 use crate::{
@@ -44,11 +45,11 @@ impl Downloads {
     /// The file of a download, if this node has just fetched its URL for another item.
     pub(crate) fn recent(&self, plan: &Plan<'_>) -> Option<StoredFile> {
         plan.request().download.as_ref()?;
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner).get(&self.key(plan)).cloned()
+        self.recent.lock().get(&self.key(plan)).cloned()
     }
 
     fn remember(&self, plan: &Plan<'_>, file: &StoredFile) {
-        let mut files = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.recent.lock();
         if file.bytes.len() <= MAX_REMEMBERED_BYTES {
             // A body may share a larger buffer.
             files.put(

@@ -71,7 +71,7 @@ impl SpoolRecord {
             let put = Command::Put { queue: self.envelope.queue, messages: self.links };
             self.extras.links = encode_entry(&Entry { stamp: 0, commands: vec![put] }).into();
         }
-        self.envelope.encode_with(self.extras)
+        self.envelope.encode(self.extras)
     }
 
     pub(super) fn append_to(self, spool: &mut Spool) -> dolomedes_storage::Result<()> {
@@ -145,7 +145,6 @@ impl Finished {
     }
 
     /// Says whether more results of the host will follow soon.
-    #[doc(hidden)]
     #[must_use]
     pub fn of_fast_host(self, is_of_fast_host: bool) -> Self {
         Self { is_of_fast_host, ..self }

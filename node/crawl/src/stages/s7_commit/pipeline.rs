@@ -206,13 +206,11 @@ impl Pipeline {
     }
 
     /// Lets records carry their links. The frontier must never be full, and must accept every resubmission.
-    #[doc(hidden)]
     pub fn carry_links(&mut self) {
         self.carries_links = true;
     }
 
     /// The links to put ahead of the [`Effect::Complete`] that was just polled.
-    #[doc(hidden)]
     pub fn take_carried(&mut self) -> Vec<NewMessage> {
         let Some(batch) = &mut self.completing else { return Vec::new() };
         batch.summary.grew |= !batch.carried.is_empty();
@@ -220,7 +218,6 @@ impl Pipeline {
     }
 
     /// Tells `scheduler` of the links that a claim behind the outstanding [`Effect::Complete`] can get.
-    #[doc(hidden)]
     pub fn announce_links(&mut self, scheduler: &mut HostScheduler, now: u64) {
         if let Some(batch) = self.completing.as_mut().filter(|batch| batch.completions.is_empty()) {
             for (lease, count) in batch.own_links.drain(..) {
@@ -230,7 +227,6 @@ impl Pipeline {
     }
 
     /// Ends the linger if `scheduler` is waiting for the batch. Behind another one, it would gain little.
-    #[doc(hidden)]
     pub fn hurry(&mut self, scheduler: &HostScheduler, now: u64) {
         let is_idle = self.putting.is_none() && self.spooling.is_none() && self.completing.is_none();
         let is_awaited = |(lease, _): &(LeaseRef, u64)| scheduler.awaits_links(lease, now);

@@ -5,7 +5,7 @@ use dolomedes_netproto::fetch::Cut;
 use dolomedes_raft::command::{
     NewMessage, Outcome, QueueId,
     shards::slot_of,
-    shortfalls::{MAX_PER_VISIT, OMISSIONS_SINCE, Shortfall},
+    shortfalls::{MAX_PER_VISIT, Shortfall},
 };
 use dolomedes_sink::{
     record::{Exchange, Extras, PageRecord, UrlOutcome},
@@ -87,8 +87,6 @@ pub(crate) struct Recorder {
     pub frontier: Frontier,
     pub queue: QueueId,
     pub reporter: Reporter,
-    /// Without them, the spool cannot hold a record's [`Extras`].
-    pub has_rounds: bool,
 }
 
 impl Recorder {
@@ -106,14 +104,11 @@ impl Recorder {
             outcome = Outcome::Done { units, bytes };
         }
         draft.optional.shortfalls.extend(confirmed);
-        if !draft.optional.shortfalls.is_empty() && self.frontier.has_account() {
+        if !draft.optional.shortfalls.is_empty() {
             visit.shortfalls.clone_from(&draft.optional.shortfalls);
-            visit.shortfalls.retain(|entry| entry.is_loss() || self.frontier.has_version(OMISSIONS_SINCE));
             visit.shortfalls.truncate(MAX_PER_VISIT);
         }
         draft.optional.shortfalls.retain(Shortfall::is_loss);
-        // Like the account, it needs cluster version 4.
-        visit.is_detour = visit.is_detour && self.frontier.has_account();
         if links.leads_to.is_some() {
             // The target may be in another shard.
             let target = links.messages.iter().find(|link| link.fingerprint == links.leads_to);
@@ -155,7 +150,7 @@ impl Recorder {
                 actions: skips.actions,
                 traps: skips.traps,
             })),
-            extras: self.has_rounds.then_some(extras),
+            extras: Some(extras),
             yields_host: links.go_first,
             ..Visited::new(outcome, links.messages)
         }
@@ -236,13 +231,13 @@ fn outcome(plan: &Plan<'_>, end: End, draft: &Draft) -> Outcome {
 }
 
 fn line(draft: &Draft) -> Bytes {
-    match draft.page.to_line_with(&draft.optional) {
+    match draft.page.to_line(&draft.optional) {
         Ok(line) => line.into(),
         Err(reason) => {
             tracing::error!(url = draft.page.url, %reason, "cannot serialize a record as JSON");
             let outcome = UrlOutcome::Failed.as_str().into();
             PageRecord { url: draft.page.url.clone(), outcome, ..PageRecord::default() }
-                .to_line()
+                .to_line(&Default::default())
                 .unwrap_or_default()
                 .into()
         }

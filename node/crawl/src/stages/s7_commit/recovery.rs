@@ -42,7 +42,7 @@ pub fn resubmissions(
     let mut envelopes = Vec::new();
     let mut carried = Vec::new();
     for (sequence, body) in records {
-        let (envelope, extras) = Envelope::decode_with_extras(&body)?;
+        let (envelope, extras) = Envelope::decode(&body)?;
         if !extras.links.is_empty() {
             for put in decode_entry(extras.links)?.commands {
                 if let Command::Put { queue, messages } = put {

@@ -1,11 +1,7 @@
 //! Advances a rotation, on the leader of group 0. The nodes store their progress on disk, so a new leader only has to ask
 //! them again.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_netproto::wire::v1::{self, CaPhase, certificates_client::CertificatesClient};
 use dolomedes_raft::group::Group;
@@ -69,7 +65,7 @@ impl Rotation {
         let (revision, rounds) = (view.revision, self.start_round(&view));
         let sync = |node: v1::PendingNode| async move {
             let outcome = self.sync_node(node.node, revision).await;
-            self.progress().outcomes.insert(node.node, outcome);
+            self.progress.lock().outcomes.insert(node.node, outcome);
         };
         futures_util::stream::iter(self.pending(&view)).for_each_concurrent(MAX_SYNCS, sync).await;
 
@@ -89,7 +85,7 @@ impl Rotation {
 
     /// Returns the number of rounds for this revision.
     fn start_round(&self, view: &View) -> u32 {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         if progress.revision != view.revision {
             *progress = Progress { revision: view.revision, ..Progress::default() };
         }
@@ -115,7 +111,7 @@ impl Rotation {
         if view.record.phase() == CaPhase::Idle {
             return Vec::new();
         }
-        let progress = self.progress();
+        let progress = self.progress.lock();
         let pending = view.nodes.iter().filter_map(|info| {
             let error = match progress.outcomes.get(&info.node).filter(|_| progress.revision == view.revision)
             {
@@ -126,9 +122,5 @@ impl Rotation {
             Some(v1::PendingNode { node: info.node, address: info.address.clone(), error })
         });
         pending.collect()
-    }
-
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

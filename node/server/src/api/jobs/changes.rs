@@ -12,16 +12,11 @@ use tokio::{sync::Mutex, time::timeout};
 use tonic::{Request, Status};
 
 use super::{
-    AFTER_UPDATE, JobService, bad, cancelled, check_sinks, config_of, describe, find, forbidden, lifecycle,
-    shards,
+    AFTER_UPDATE, JobService, bad, cancelled, check_sinks, config_of, describe, find, forbidden, shards,
 };
 use crate::{
     api::{Answer, submit, there},
-    jobs::{
-        Change, Changes, Spec,
-        frontiers::settle,
-        spec::{HISTORY_SINCE, newest_option},
-    },
+    jobs::{Change, Changes, Spec, frontiers::settle, spec::newest_option},
 };
 
 /// How long a round waits to learn whether records are lost.
@@ -55,7 +50,6 @@ impl JobService {
     ) -> Result<ChangeJobReply, Status> {
         let name = &request.name;
         shards::require_whole(name)?;
-        self.0.rpc.require(lifecycle::SINCE, "job update").await?;
         let given = if request.is_whole {
             Spec::options(&request.options)
         } else {
@@ -134,7 +128,7 @@ impl JobService {
         let is_continuous = spec.options.every.is_some();
         let is_between_rounds = info.counters.ready + info.counters.delayed + info.counters.leased == 0
             || info.state == QueueState::BudgetReached;
-        if self.0.node.cluster_version() < HISTORY_SINCE || !(is_continuous || is_between_rounds) {
+        if !is_continuous && !is_between_rounds {
             return Ok(());
         }
 

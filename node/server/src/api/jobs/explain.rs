@@ -105,9 +105,6 @@ impl ExplainService {
                     Ok(found) => return Ok(found),
                     Err(error) => error.to_string(),
                 },
-                Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                    "it needs an upgrade".to_owned()
-                }
                 Ok(Err(status)) => status.message().to_owned(),
                 Err(_) => format!("no reply within {} s", SEARCH_TIMEOUT.as_secs()),
             };

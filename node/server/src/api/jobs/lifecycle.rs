@@ -11,8 +11,6 @@ use tonic::Status;
 use super::queue_name;
 use crate::api::{failed, read, submit};
 
-/// The cluster version whose nodes notice updated and deleted jobs.
-pub(super) const SINCE: u32 = 2;
 /// Checkpoints read at a time; each has up to 1 MiB.
 const CHECKPOINT_BATCH: usize = 32;
 

@@ -204,5 +204,5 @@ pub(in crate::api) struct Work {
     /// One job's results are read at a time. It has the time since which those of each have been unreadable.
     composing: tokio::sync::Mutex<std::collections::BTreeMap<String, Instant>>,
     /// The jobs that have a task.
-    pub busy: std::sync::Mutex<std::collections::BTreeSet<String>>,
+    pub busy: parking_lot::Mutex<std::collections::BTreeSet<String>>,
 }

@@ -5,11 +5,7 @@ use std::time::Duration;
 use dolomedes_netproto::wire::v1::{self, rounds_client::RoundsClient, rounds_server::Rounds};
 use dolomedes_raft::{
     cluster::ClusterNode,
-    command::{
-        Extension, QueueId, QueueState,
-        rounds::{SINCE, SetRounds},
-        shards::shard_name,
-    },
+    command::{Command, QueueId, QueueState, rounds::SetRounds, shards::shard_name},
     group::Group,
     machine::read::QueueInfo,
 };
@@ -63,7 +59,6 @@ impl RoundService {
 impl Rounds for RoundService {
     async fn refresh_job(&self, request: Request<v1::RefreshJobRequest>) -> Answer<v1::RefreshJobReply> {
         super::shards::require_whole(&request.get_ref().name)?;
-        self.0.rpc.require(SINCE, "job refresh").await?;
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
         let there = there!(RoundsClient.refresh_job);
         let here = |group, request: v1::RefreshJobRequest| async move {
@@ -110,11 +105,9 @@ async fn refresh(
     };
     if started {
         set_schedule(&group, queue, &spec, schedule.is_some()).await?;
-        send(
-            &group,
-            Extension::SetRounds(SetRounds { queue, schedule, refresh: true, ..SetRounds::default() }),
-        )
-        .await?;
+        let refresh =
+            Command::SetRounds(SetRounds { queue, schedule, refresh: true, ..SetRounds::default() });
+        submit(&group, refresh, None).await?;
     }
     drop(turn);
     if started && info.is_head() {
@@ -131,14 +124,8 @@ pub(super) async fn set_schedule(
     had_every: bool,
 ) -> Result<(), Status> {
     let schedule = config_of(spec)?.run.schedule();
-    for extension in dolomedes_crawl::crawl::schedule_commands(queue, schedule, had_every, false) {
-        send(group, extension).await?;
+    for command in dolomedes_crawl::crawl::schedule_commands(queue, schedule, had_every, false) {
+        submit(group, command, None).await?;
     }
     Ok(())
-}
-
-/// The caller has checked the cluster version.
-async fn send(group: &Group, extension: Extension) -> Result<(), Status> {
-    let command = extension.to_command(SINCE).map_err(|refusal| Status::internal(refusal.to_string()))?;
-    submit(group, command, None).await.map(drop)
 }

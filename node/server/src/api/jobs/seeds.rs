@@ -48,7 +48,6 @@ pub(super) async fn add(
     service: &JobService,
     group: Group,
     request: v1::AddSeedsRequest,
-    as_written: bool,
 ) -> Result<v1::AddSeedsReply, Status> {
     let node = &*service.0.node;
     let v1::AddSeedsRequest { name, seeds, definition } = request;
@@ -72,7 +71,7 @@ pub(super) async fn add(
     }
 
     let total = seeds.len();
-    let prepare = move || (messages(&spec, &seeds, as_written), new_sites(&spec, &seeds));
+    let prepare = move || (messages(&spec, &seeds), new_sites(&spec, &seeds));
     let ((messages, rejected), new_sites) =
         tokio::task::spawn_blocking(prepare).await.map_err(|error| Status::internal(error.to_string()))?;
     let frontier = Frontier::Cluster(Shared {
@@ -155,7 +154,7 @@ async fn put(
 }
 
 /// Builds one message per distinct valid seed.
-fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
+fn messages(spec: &Spec, urls: &[String]) -> (Vec<NewMessage>, Vec<v1::RejectedSeed>) {
     let (rules, renders) = (spec.canonical_rules(), Spec::renders_with(&spec.options));
     let stored: HashSet<&str> = spec.seeds.iter().map(String::as_str).collect();
     let retired = spec.retired();
@@ -171,7 +170,7 @@ fn messages(spec: &Spec, urls: &[String], as_written: bool) -> (Vec<NewMessage>,
             "`{}`: credentials cannot be added to an existing job; submit this seed as a new job",
             redact::excerpt(text)
         );
-        let message = seeds::spelled_message(url, &rules, spec.hash_seed, as_written, renders)?;
+        let message = seeds::message(url, &rules, spec.hash_seed, renders)?;
         ensure!(message.key.len() <= KEY_BYTES, "`{}`: the host name is too long", redact::excerpt(text));
         Ok(message)
     };

@@ -1,6 +1,6 @@
 //! The Times service, and the calls that the [timetable](crate::timetable) makes for a job.
 
-use std::{collections::BTreeSet, sync::PoisonError};
+use std::collections::BTreeSet;
 
 use dolomedes_netproto::wire::v1::{
     self, jobs_server::Jobs as _, rounds_server::Rounds as _, times_client::TimesClient, times_server::Times,
@@ -13,15 +13,13 @@ use super::{JobService, NODE_TIMEOUT, rounds::RoundService};
 use crate::{
     api::{Answer, Api, failed, there},
     jobs::spec::{WEBHOOK_PREFIX, is_webhook_pending},
-    timetable::{Actions, Notices, SINCE},
+    timetable::{Actions, Notices},
 };
 
 #[tonic::async_trait]
 impl Times for JobService {
     async fn list_times(&self, request: Request<v1::ListTimesRequest>) -> Answer<v1::ListTimesReply> {
-        if self.0.node.cluster_version() < SINCE
-            || crate::jobs::FrontierName::new(&request.get_ref().name).is_shard()
-        {
+        if crate::jobs::FrontierName::new(&request.get_ref().name).is_shard() {
             return Ok(Response::new(v1::ListTimesReply::default()));
         }
         let here = |_, request: v1::ListTimesRequest| async move {
@@ -51,9 +49,8 @@ impl Actions for JobService {
             self.0.stamp(name).await.map_err(unavailable)?.is_some_and(|stamp| stamp != outbox.stamp);
         let is_due = is_new || (!outbox.pending.is_empty() && outbox.not_before_ms <= wall_ms());
 
-        let busy = |api: &Api, change: &dyn Fn(&mut BTreeSet<String>) -> bool| {
-            change(&mut api.notices.busy.lock().unwrap_or_else(PoisonError::into_inner))
-        };
+        let busy =
+            |api: &Api, change: &dyn Fn(&mut BTreeSet<String>) -> bool| change(&mut api.notices.busy.lock());
         if is_due && busy(&self.0, &|jobs| jobs.insert(name.to_owned())) {
             let (api, job) = (self.0.clone(), name.to_owned());
             tokio::spawn(async move {

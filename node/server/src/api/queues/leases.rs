@@ -42,9 +42,6 @@ const MAX_RETRY_MS: u64 = 3_600_000;
 /// and for the other fields of 16,384 messages and 4,096 grants (at most 40 and 50 bytes each).
 const CLAIM_BYTES: u32 = 3 << 20;
 
-/// The cluster version that introduced [`Command::ClaimBounded`].
-const BOUNDED_SINCE: u32 = 2;
-
 pub(super) async fn claim(
     api: &Api,
     group: &Group,
@@ -54,11 +51,7 @@ pub(super) async fn claim(
     let consumer = inside(queue, request.consumer)?;
     let (keys, per_key) = (request.keys.clamp(1, MAX_KEYS), request.per_key.clamp(1, MAX_PER_KEY));
     let ttl_ms = or(request.lease_ms, DEFAULT_LEASE_MS);
-    let command = if api.node.cluster_version() >= BOUNDED_SINCE {
-        Command::ClaimBounded { queue, consumer, keys, per_key, ttl_ms, bytes: CLAIM_BYTES }
-    } else {
-        Command::Claim { queue, consumer, keys, per_key, more: Vec::new(), ttl_ms }
-    };
+    let command = Command::ClaimBounded { queue, consumer, keys, per_key, ttl_ms, bytes: CLAIM_BYTES };
     let end = Instant::now() + Duration::from_millis(request.wait_ms).min(MAX_WAIT);
     // Without a notifier the claim only polls.
     let wake = api.wakes.of(group.number(), queue).unwrap_or_default();

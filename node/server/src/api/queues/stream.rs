@@ -54,7 +54,7 @@ pub(super) async fn put(
     let request = first(request).await?;
     let queue: Arc<str> = request.get_ref().0.queue.as_str().into();
     let wakes = api.wakes.clone();
-    let context = crate::observe::MessageContext::current(&api.node);
+    let context = crate::observe::MessageContext::current();
     let here = |group: Group, (first, rest): Requests<v1::PutRequest>| async move {
         let execute = move |request: Result<v1::PutRequest, Status>| {
             let request = request.map(|request| context.attach(request));

@@ -3,13 +3,14 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
 use dolomedes_raft::command::QueueId;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Maximum number of queues with a notifier. Claims on further queues poll.
@@ -37,7 +38,7 @@ impl Wakes {
     }
 
     pub(super) fn of(&self, group: u32, queue: QueueId) -> Option<Arc<Notify>> {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock();
         if !queues.contains_key(&(group, queue)) && queues.len() >= MAX_WAKES {
             return None;
         }
@@ -45,7 +46,7 @@ impl Wakes {
     }
 
     pub(super) fn wake(&self, group: u32, queue: QueueId) {
-        let queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let queues = self.queues.lock();
         if let Some(notify) = queues.get(&(group, queue)) {
             notify.notify_waiters();
         }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Request;
 
 use super::{
-    Copies, SINCE,
+    Copies,
     plan::{Members, View, head},
     records,
     survey::{Depth, NODE_TIMEOUT, Queue, Surveyed},
@@ -58,7 +58,7 @@ impl Copies {
         loop {
             sleep(MIN_INTERVAL).await;
             let _ = timeout(INTERVAL - MIN_INTERVAL, state.wake_controller.notified()).await;
-            if !meta.watch().borrow().leads || self.jobs.node.cluster_version() < SINCE {
+            if !meta.watch().borrow().leads {
                 seen = Seen::default();
                 state.memory().problems.clear();
             } else if let Err(error) = self.round(&meta, &mut seen).await {

@@ -17,13 +17,10 @@ mod store;
 mod survey;
 mod survivors;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_netproto::wire::v1;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, Semaphore},
     time::Instant,
@@ -40,8 +37,6 @@ pub use self::{
 use super::Store;
 use crate::jobs::{Catalog, JobId, Part};
 
-/// The cluster version that introduced copies.
-pub const SINCE: u32 = dolomedes_raft::command::requeue::SINCE;
 /// Parts that a node copies at once.
 const MAX_PULLS: usize = 4;
 /// What a node reads for its copies and repairs together.
@@ -96,7 +91,7 @@ impl Default for State {
 
 impl State {
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     /// Empty unless this node leads group 0.
@@ -118,9 +113,8 @@ impl State {
 }
 
 impl Store {
-    /// `None` until every node supports copies.
-    pub(crate) fn copies(self: &Arc<Self>) -> Option<Copies> {
-        (self.node.cluster_version() >= SINCE).then(|| Copies::new(self.clone()))
+    pub(crate) fn copies(self: &Arc<Self>) -> Copies {
+        Copies::new(self.clone())
     }
 }
 

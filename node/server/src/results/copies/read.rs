@@ -19,7 +19,7 @@ use dolomedes_netproto::{
 };
 use dolomedes_sink::part::{Reader, Source};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Request, Status};
+use tonic::{Request, Status};
 
 use super::{
     Copies,
@@ -62,27 +62,18 @@ impl Caller for Client {
     }
 }
 
-/// Calls ListCopies. `None` if some node is too old for it.
-pub async fn list(
-    client: &Client,
-    request: &v1::ListCopiesRequest,
-) -> Result<Option<Vec<View>>, ClientError> {
+/// Calls ListCopies.
+pub async fn list(client: &Client, request: &v1::ListCopiesRequest) -> Result<Vec<View>, ClientError> {
     let call = |to| async { self::client(to).list_copies(request.clone()).await };
-    match client.with_members(call).await {
-        Err(ClientError::Refused(status))
-            if matches!(status.code(), Code::Unimplemented | Code::FailedPrecondition) =>
-        {
-            Ok(None)
-        }
-        reply => Ok(Some(reply?.into_inner().parts.into_iter().map(View::from).collect())),
-    }
+    let reply = client.with_members(call).await?.into_inner();
+    Ok(reply.parts.into_iter().map(View::from).collect())
 }
 
 /// The number of records that retention has removed from a job, and a time that they were all older than.
 pub async fn removed(client: &Client, request: &v1::ListCopiesRequest) -> Result<(u64, u64), ClientError> {
     let mut records = 0;
     let mut cutoff_ms = 0;
-    for part in list(client, request).await?.iter().flatten() {
+    for part in &list(client, request).await? {
         let base = reader(client, part).base().await;
         records += base.removed;
         cutoff_ms = base.cutoff_ms.max(cutoff_ms);

@@ -10,7 +10,6 @@ use dolomedes_raft::{
 };
 use prost::Message as _;
 
-use super::SINCE;
 use crate::{jobs::PREFIX, results::Store};
 
 fn prefix(job: &str, queue: QueueId) -> String {
@@ -51,9 +50,6 @@ pub(crate) fn set(id: &v1::PartId, record: Option<&v1::PartRecord>, expect: Opti
 impl Store {
     /// Waits for a leader.
     pub(crate) async fn part_record(&self, id: &v1::PartId) -> anyhow::Result<Option<v1::PartRecord>> {
-        if self.node.cluster_version() < SINCE {
-            return Ok(None);
-        }
         let name = name(id);
         let value = self.jobs.frontier(META, String::new()).checkpoint(&name).await?;
         Ok(value.and_then(|value| decode(&name, &value)).map(|(_, record)| record))

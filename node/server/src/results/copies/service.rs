@@ -10,11 +10,9 @@ use tonic::{Request, Status};
 
 use crate::{
     jobs::{job_of, spec::check_name},
-    results::copies::{Copies, MAX_REPLY_BYTES, SINCE},
+    results::copies::{Copies, MAX_REPLY_BYTES},
     rpc::{Answer, Traffic, there},
 };
-
-const FEATURE: &str = "copying results";
 
 /// An id names a directory.
 fn checked(id: Option<v1::PartId>) -> Result<v1::PartId, Status> {
@@ -25,7 +23,6 @@ fn checked(id: Option<v1::PartId>) -> Result<v1::PartId, Status> {
 #[tonic::async_trait]
 impl CopiesApi for Copies {
     async fn list_copies(&self, request: Request<v1::ListCopiesRequest>) -> Answer<v1::ListCopiesReply> {
-        self.store.rpc.require(SINCE, FEATURE).await?;
         self.store
             .rpc
             .serve(META, request, |meta, request| self.list(meta, request), there!(CopiesClient.list_copies))
@@ -33,7 +30,6 @@ impl CopiesApi for Copies {
     }
 
     async fn evacuate(&self, request: Request<v1::EvacuateRequest>) -> Answer<v1::ListCopiesReply> {
-        self.store.rpc.require(SINCE, FEATURE).await?;
         let here = |meta, v1::EvacuateRequest { node }| {
             self.begin_evacuation(node);
             self.list(meta, v1::ListCopiesRequest { node, ..Default::default() })

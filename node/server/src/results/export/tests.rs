@@ -1,6 +1,5 @@
-use std::sync::Mutex;
-
 use dolomedes_sink::part::Source;
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -33,7 +32,7 @@ impl Source for Memory {
     }
 
     async fn read(&self, ranges: Vec<v1::FileRange>) -> Result<Vec<Bytes>, String> {
-        self.reads.lock().unwrap().push(ranges.iter().map(|range| range.bytes).sum());
+        self.reads.lock().push(ranges.iter().map(|range| range.bytes).sum());
         Ok(ranges.into_iter().map(|range| self.contents[&(range.file, range.offset)].clone()).collect())
     }
 }
@@ -56,7 +55,7 @@ async fn export(copy: Memory) -> Exported {
         let chunk = chunk.unwrap();
         files.entry(chunk.file).or_default().push_str(str::from_utf8(&chunk.data).unwrap());
     }
-    let reads = copy.reads.lock().unwrap().clone();
+    let reads = copy.reads.lock().clone();
     Exported { files, gap: export.gap, reads }
 }
 

@@ -9,10 +9,11 @@ use std::{
     fs::File,
     io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use dolomedes_storage::Error;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use self::files::committed_files;
 use self::{
@@ -137,7 +138,7 @@ impl Checksums {
     }
 
     fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -9,9 +9,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use dolomedes_storage::file::{replace_via, sync_parent};
+
 use super::committed::{Committed, CommittedFile};
-use crate::record::Payload;
-use crate::sink::{Ledger, LedgerEntry, Result, SinkError, Stamp};
+use crate::{
+    record::Payload,
+    sink::{Ledger, LedgerEntry, Result, SinkError, Stamp},
+};
 
 /// Bytes collected before they are written.
 const BUFFER: usize = 256 << 10;
@@ -184,26 +188,10 @@ pub(crate) fn create_dir(dir: &Path) -> Result<()> {
         .map_err(|source| SinkError::io("create the directory", dir, source))
 }
 
-/// Makes creations, renames and removals in `dir` survive a crash.
-pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(|source| SinkError::io("sync the directory", dir, source))
-}
-
 /// Replaces the file at `path` atomically and durably.
 pub(crate) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".dolomedes-new");
-    let temporary = PathBuf::from(name);
-    let make = || -> io::Result<()> {
-        let mut file = File::create(&temporary)?;
-        write(&mut file)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    make().map_err(|source| SinkError::io("write", path, source))?;
-    path.parent().map_or(Ok(()), sync_dir)
+    replace_via(path, &path.with_added_extension("dolomedes-new"), write)?;
+    Ok(())
 }
 
 /// Creates the directories that lead to the file `name` below `out`, durably.
@@ -258,7 +246,7 @@ fn write_whole(out: &Path, name: &str, sink: &str, content: Payload<'_>) -> Resu
         fs::rename(&staged, &path)
     };
     write().map_err(|source| SinkError::io("write", &path, source))?;
-    path.parent().map_or(Ok(()), sync_dir)
+    Ok(sync_parent(&path)?)
 }
 
 /// All files in `dir` and its subdirectories; none if it does not exist.

@@ -10,14 +10,17 @@ use std::{
 use dolomedes_storage::{
     Error,
     codec::{DecodeError, Decoder, Encoder},
+    file::sync_dir,
 };
 
 use super::{
-    append::{Output, create_dir, remove, sync_dir},
+    append::{Output, create_dir, remove},
     offset_file, pages,
 };
-use crate::sink::{LinesFile, OutDir, Result, SinkError, warc};
-use crate::totals::Totals;
+use crate::{
+    sink::{LinesFile, OutDir, Result, SinkError, warc},
+    totals::Totals,
+};
 
 /// A sink's committed offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -125,7 +128,6 @@ impl CommittedOffsets {
     }
 
     /// The committed records in pages.jsonl.
-    #[doc(hidden)]
     pub fn records(&self) -> Result<u64> {
         Ok(read(&self.path(super::pages::NAME))?.map_or(0, |committed| committed.totals.all()))
     }
@@ -216,7 +218,7 @@ impl CommittedOffsets {
                     .map_err(|source| SinkError::io("rename", &path, source))?;
             }
         }
-        sync_dir(&self.dir)
+        Ok(sync_dir(&self.dir)?)
     }
 
     fn active(&self) -> Result<Vec<String>> {

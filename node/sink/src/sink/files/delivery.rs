@@ -6,7 +6,7 @@ use std::{
     collections::VecDeque,
     fmt,
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     thread::JoinHandle,
@@ -14,10 +14,11 @@ use std::{
 };
 
 use dolomedes_storage::{Error, spool::SpoolReader};
+use parking_lot::{Condvar, Mutex};
 
-use crate::sink::{CommittedOffsets, Result, Sink, SinkError};
 use crate::{
     record::{Envelope, Payload},
+    sink::{CommittedOffsets, Result, Sink, SinkError},
     totals::Totals,
 };
 
@@ -174,7 +175,7 @@ impl Delivery {
             }
             for entry in entries {
                 if self.verdicts.pop_front() == Some(Some(true)) {
-                    let (record, extras) = Envelope::decode_with_extras(&entry.body)?;
+                    let (record, extras) = Envelope::decode(&entry.body)?;
                     let attachment = extras.attachment(&self.reader, entry.seq);
                     for sink in &mut self.sinks {
                         if entry.seq <= sink.delivered_upto() {
@@ -254,11 +255,7 @@ struct Mailbox {
     released: Arc<AtomicU64>,
 }
 
-impl Mailbox {
-    fn inbox(&self) -> MutexGuard<'_, Inbox> {
-        self.inbox.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Mailbox {}
 
 /// A [`Delivery`] on its own thread. Dropping the handle stops the thread without a flush, as a crash would;
 /// [`close`](Self::close) shuts it down cleanly.
@@ -289,7 +286,7 @@ impl DeliveryHandle {
     /// # Errors
     /// If delivery has failed. That is permanent, so the crawl has to stop.
     pub fn decide(&self, verdicts: impl IntoIterator<Item = (u64, bool)>) -> Result<(), Arc<SinkError>> {
-        let mut inbox = self.mailbox.inbox();
+        let mut inbox = self.mailbox.inbox.lock();
         check(&inbox)?;
         inbox.verdicts.extend(verdicts);
         drop(inbox);
@@ -319,17 +316,17 @@ impl DeliveryHandle {
 
     /// The totals of the delivered records.
     pub fn totals(&self) -> Totals {
-        self.mailbox.inbox().totals
+        self.mailbox.inbox.lock().totals
     }
 
     /// Why the delivery has failed, if it has.
     pub fn failure(&self) -> Option<Arc<SinkError>> {
-        check(&self.mailbox.inbox()).err()
+        check(&self.mailbox.inbox.lock()).err()
     }
 
     /// Blocks until all decided records are durable in all sinks. Returns [`released`](Self::released).
     pub fn flush(&self) -> Result<u64, Arc<SinkError>> {
-        let mut inbox = self.mailbox.inbox();
+        let mut inbox = self.mailbox.inbox.lock();
         inbox.flushes_wanted += 1;
         let ticket = inbox.flushes_wanted;
         self.mailbox.to_thread.notify_one();
@@ -338,7 +335,7 @@ impl DeliveryHandle {
                 return Ok(self.released());
             }
             check(&inbox)?;
-            inbox = self.mailbox.to_callers.wait(inbox).unwrap_or_else(PoisonError::into_inner);
+            self.mailbox.to_callers.wait(&mut inbox);
         }
     }
 
@@ -348,16 +345,16 @@ impl DeliveryHandle {
         let flushed = self.flush();
         self.end(finished && flushed.is_ok());
         let released = flushed?;
-        match &self.mailbox.inbox().failure {
+        match &self.mailbox.inbox.lock().failure {
             Some(failure) => Err(Arc::clone(failure)),
             None => Ok(released),
         }
     }
 
     fn end(&self, finished: bool) {
-        self.mailbox.inbox().closing = Some(finished);
+        self.mailbox.inbox.lock().closing = Some(finished);
         self.mailbox.to_thread.notify_one();
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread
             && thread.join().is_err()
         {
@@ -385,7 +382,7 @@ struct ExitGuard<'a>(&'a Mailbox);
 
 impl Drop for ExitGuard<'_> {
     fn drop(&mut self) {
-        self.0.inbox().ended = true;
+        self.0.inbox.lock().ended = true;
         self.0.to_callers.notify_all();
     }
 }
@@ -394,7 +391,7 @@ fn run(mut delivery: Delivery, mailbox: &Mailbox) {
     let _ending = ExitGuard(mailbox);
     if let Err(error) = serve(&mut delivery, mailbox) {
         tracing::error!(%error, "records cannot be delivered");
-        mailbox.inbox().failure = Some(Arc::new(error));
+        mailbox.inbox.lock().failure = Some(Arc::new(error));
     }
 }
 
@@ -403,22 +400,16 @@ fn serve(delivery: &mut Delivery, mailbox: &Mailbox) -> Result<()> {
     let mut wait = None;
     loop {
         let (verdicts, flush, closing) = {
-            let mut inbox = mailbox.inbox();
+            let mut inbox = mailbox.inbox.lock();
             let idle = |inbox: &mut Inbox| {
                 inbox.verdicts.is_empty()
                     && inbox.flushes_wanted == inbox.flushes_done
                     && inbox.closing.is_none()
             };
-            inbox = match wait {
-                Some(wait) => {
-                    let woken = mailbox.to_thread.wait_timeout_while(inbox, wait, idle);
-                    woken.unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => {
-                    let woken = mailbox.to_thread.wait_while(inbox, idle);
-                    woken.unwrap_or_else(PoisonError::into_inner)
-                }
-            };
+            match wait {
+                Some(wait) => _ = mailbox.to_thread.wait_while_for(&mut inbox, idle, wait),
+                None => mailbox.to_thread.wait_while(&mut inbox, idle),
+            }
             (std::mem::take(&mut inbox.verdicts), inbox.flushes_wanted, inbox.closing)
         };
         if let Some(finished) = closing {
@@ -428,15 +419,15 @@ fn serve(delivery: &mut Delivery, mailbox: &Mailbox) -> Result<()> {
             delivery.decide(seq, accepted)?;
         }
         wait = delivery.poll(started.elapsed())?;
-        let flushed = flush > mailbox.inbox().flushes_done;
+        let flushed = flush > mailbox.inbox.lock().flushes_done;
         if flushed {
             delivery.flush(started.elapsed())?;
             wait = None;
         }
         mailbox.released.store(delivery.released(), Ordering::Release);
-        mailbox.inbox().totals = delivery.totals();
+        mailbox.inbox.lock().totals = delivery.totals();
         if flushed {
-            mailbox.inbox().flushes_done = flush;
+            mailbox.inbox.lock().flushes_done = flush;
             mailbox.to_callers.notify_all();
         }
     }

@@ -2,12 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use dolomedes_storage::file::sync_dir;
+
 use super::{
-    append::{Output, open_out, sync_dir},
+    append::{Output, open_out},
     committed::{Committed, CommittedOffsets},
 };
-use crate::record::{Envelope, SKIPPED_FILE};
-use crate::sink::{Result, Sink};
+use crate::{
+    record::{Envelope, SKIPPED_FILE},
+    sink::{Result, Sink},
+};
 
 /// A file with any number of lines for each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

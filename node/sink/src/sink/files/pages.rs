@@ -2,12 +2,17 @@
 
 use std::path::Path;
 
+use dolomedes_storage::file::sync_dir;
+
 use super::{
-    append::{Output, sync_dir},
+    append::Output,
     committed::{Committed, CommittedFile, CommittedOffsets},
 };
-use crate::sink::{OutDir, Result, Sink};
-use crate::{record::Envelope, totals::Totals};
+use crate::{
+    record::Envelope,
+    sink::{OutDir, Result, Sink},
+    totals::Totals,
+};
 
 pub(crate) const NAME: &str = "jsonl";
 pub(crate) const FILE: &str = "pages.jsonl";
@@ -24,7 +29,6 @@ pub struct JsonLines {
 
 impl JsonLines {
     /// Lets the next [`open`](Self::open) begin a new file, if the crawl's own OUT has lost the old one. Returns whether it has.
-    #[doc(hidden)]
     pub fn restart_if_rotated(out: &Path, sinks: &Path) -> Result<bool> {
         let offsets = CommittedOffsets::open(sinks)?;
         let committed = offsets.load_active(NAME)?.filter(|it| it.files.iter().any(|file| file.bytes > 0));

@@ -3,11 +3,12 @@
 use std::{borrow::Cow, path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use dolomedes_storage::file::sync_dir;
 
 use super::Kind;
 use crate::sink::{
     Result,
-    files::append::{refuse_foreign, sync_dir},
+    files::append::refuse_foreign,
     pipeline::{
         batch::{Batch, Rejection, Stream},
         destination::{Columns, Destination, Input, Location, Target},

@@ -11,11 +11,12 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+use dolomedes_storage::file::sync_dir;
 use serde::{Deserialize, Serialize};
 
 use crate::sink::{
     Result, SinkError,
-    files::append::{TAIL, remove, replace, sync_dir},
+    files::append::{TAIL, remove, replace},
 };
 
 const FILE: &str = ".dolomedes-files";
@@ -77,7 +78,10 @@ impl Ledger {
             file.sync_data()
         };
         append().map_err(|source| SinkError::io("write to", &path, source))?;
-        if is_new { sync_dir(out) } else { Ok(()) }
+        if is_new {
+            sync_dir(out)?;
+        }
+        Ok(())
     }
 
     /// Records existing files, which a release without a ledger wrote.

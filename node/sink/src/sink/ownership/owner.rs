@@ -217,7 +217,7 @@ fn spool_has(dir: &Path, start: &[u8]) -> Option<bool> {
         let entries = reader.read(next, spool.last_seq(), READ_BYTES).ok()?;
         next = entries.last()?.seq + 1;
         for entry in entries {
-            if Envelope::decode(&entry.body).ok()?.line.starts_with(start) {
+            if Envelope::decode(&entry.body).ok()?.0.line.starts_with(start) {
                 return Some(true);
             }
         }

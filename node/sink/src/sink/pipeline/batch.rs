@@ -81,7 +81,7 @@ impl Batch {
         let mut records = Vec::new();
         let mut removals = Vec::new();
         for entry in entries {
-            let (envelope, extras) = Envelope::decode_with_extras(&entry.body)?;
+            let (envelope, extras) = Envelope::decode(&entry.body)?;
             let attachment = extras.attachment(spool, entry.seq);
             let Extras { mut items, capture, file, rendering, gone, .. } = extras;
             let page = (spec.pages && !envelope.line.is_empty()).then(|| envelope.line.clone());

@@ -3,13 +3,14 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
 use dolomedes_storage::spool::SpoolReader;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::sink::settings::spec::Spec;
 
@@ -117,7 +118,7 @@ impl Progress {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The status of each sink, starting with the default files.
@@ -137,7 +138,6 @@ impl Progress {
     }
 
     /// How many CSV cells this run has changed to protect a spreadsheet.
-    #[doc(hidden)]
     pub fn altered_cells(&self) -> u64 {
         self.lock().sinks.iter().map(|sink| sink.altered_cells).sum()
     }

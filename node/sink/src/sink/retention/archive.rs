@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use dolomedes_storage::file::sync_dir;
 use flate2::bufread::GzDecoder;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -18,7 +19,7 @@ use crate::{
     archive::{RENDERING, REQUEST, head},
     sink::{
         CommittedOffsets, OutDir, Result, SinkError,
-        files::append::{remove, replace, sync_dir},
+        files::append::{remove, replace},
         warc,
     },
 };

@@ -35,12 +35,11 @@ pub struct Plan {
 
 impl Plan {
     /// `parts` are all of the job, in the same order on every node. `None` if the part at `own` has no further history to remove.
-    /// `warc_size` is `None` if some node could not read a base without WARC files.
     pub async fn make(
         parts: &mut [Reader],
         own: usize,
         policy: Policy,
-        warc_size: Option<u64>,
+        warc_size: u64,
         scratch: &Path,
     ) -> anyhow::Result<Option<Self>> {
         let mut rounds = Rounds::default();
@@ -82,7 +81,7 @@ impl Plan {
                     part.each_line(file, |end, line| history.add(line, file == PAGES, access(end))).await?;
                 }
             }
-            if let (Some(warc_size), [PAGES]) = (warc_size, files) {
+            if let [PAGES] = files {
                 plan.drop_archives(&mut parts[own], &history.needed_responses()[firsts[0]..], warc_size)
                     .await?;
             }

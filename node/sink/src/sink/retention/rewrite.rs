@@ -9,11 +9,12 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use dolomedes_storage::file::sync_dir;
 
 use crate::sink::{
     CommittedOffsets, LinesFile, OutDir, Result, Stamp,
     files::{
-        append::{Output, remove, sync_dir},
+        append::{Output, remove},
         committed::{Committed, CommittedFile},
         pages,
     },

@@ -49,7 +49,7 @@ pub(in crate::sink) struct Spec {
 }
 
 impl SinkConfig {
-    #[doc(hidden)]
+    /// Validates the options that concern sinks.
     pub fn parse(options: &JobOptions) -> anyhow::Result<Self> {
         ensure!(options.sink.len() <= MAX_SINKS, "--sink can be given at most {MAX_SINKS} times");
         ensure!(
@@ -81,25 +81,22 @@ impl SinkConfig {
     }
 
     /// Stops delivering to the sinks of earlier runs that it lacks.
-    #[doc(hidden)]
     pub fn allow_removal(&mut self) {
         self.allows_removal = true;
     }
 
     /// The sinks without their credentials, and without standard output.
-    #[doc(hidden)]
     pub fn names(&self) -> Vec<String> {
         let lasting = self.specs.iter().filter(|spec| spec.target.location() != Location::Stdout);
         lasting.map(|spec| spec.name.clone()).collect()
     }
 
-    #[doc(hidden)]
+    /// Whether a sink writes to standard output.
     pub fn uses_stdout(&self) -> bool {
         self.specs.iter().any(|spec| spec.target.location() == Location::Stdout)
     }
 
     /// Whether the remote sinks together get everything that a job produces, so that the node's copy is dispensable.
-    #[doc(hidden)]
     pub fn covers(&self, items: bool, warc: bool) -> bool {
         let any = |test: fn(&Spec) -> bool| self.specs.iter().any(|spec| spec.is_remote() && test(spec));
         any(|spec| spec.pages)
@@ -108,13 +105,11 @@ impl SinkConfig {
     }
 
     /// Whether a remote sink stores downloads.
-    #[doc(hidden)]
     pub fn covers_files(&self) -> bool {
         self.specs.iter().any(|spec| spec.is_remote() && spec.items && spec.target.input().records)
     }
 
     /// Whether a remote sink stores screenshots.
-    #[doc(hidden)]
     pub fn covers_screenshots(&self) -> bool {
         self.specs.iter().any(|spec| spec.is_remote() && spec.target.input().records)
     }

@@ -87,7 +87,7 @@ proptest! {
                 Step::Append(count) => {
                     for _ in 0..count {
                         let number = spool.last_seq() + 1;
-                        spool.append(&envelope(number, &body(number)).encode()).unwrap();
+                        spool.append(&envelope(number, &body(number)).encode(Default::default())).unwrap();
                     }
                 }
                 Step::Decide { refused } => {

@@ -128,7 +128,9 @@ fn exchange(url: &str, number: u64, status: u16, headers: &HeaderMap, body: &[u8
 
 fn append(spool: &mut Spool, numbers: impl IntoIterator<Item = u64>) {
     for number in numbers {
-        spool.append(&envelope(number, format!("body of {number}").as_bytes()).encode()).unwrap();
+        spool
+            .append(&envelope(number, format!("body of {number}").as_bytes()).encode(Default::default()))
+            .unwrap();
     }
     spool.sync().unwrap();
 }

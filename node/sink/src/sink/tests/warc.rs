@@ -88,7 +88,7 @@ fn deliver(envelopes: &[Envelope]) -> TestDirs {
     let dirs = TestDirs::new();
     let mut spool = dirs.spool();
     for envelope in envelopes {
-        spool.append(&envelope.encode()).unwrap();
+        spool.append(&envelope.encode(Default::default())).unwrap();
     }
     let last = spool.sync().unwrap();
     let mut delivery = dirs.delivery(&spool, true).unwrap();

@@ -14,17 +14,18 @@ pub(super) mod whole;
 
 use std::path::{Path, PathBuf};
 
-use encoder::Encoder;
-use record::Fetch;
+use dolomedes_storage::file::sync_dir;
 
 use super::{
     Ledger, LedgerEntry, Result, Sink, SinkError,
     files::{
-        append::{Output, create_dir, open_out, refuse_foreign, sync_dir},
+        append::{Output, create_dir, open_out, refuse_foreign},
         committed::{Committed, CommittedFile, CommittedOffsets},
     },
 };
 use crate::record::{Attachment, Capture, Envelope, Rendering};
+use encoder::Encoder;
+use record::Fetch;
 
 pub(super) const NAME: &str = "warc";
 pub(super) const DIR: &str = "warc";
@@ -147,7 +148,6 @@ impl Warc {
     }
 
     /// Has the next record begin a new file. Retention only shortens finished files.
-    #[doc(hidden)]
     pub fn end_file(&mut self) {
         self.must_rotate = self.current.as_ref().is_some_and(|it| it.warc.bytes() > 0);
     }
@@ -211,7 +211,7 @@ impl Warc {
         self.delivered = self.handled;
         let [warc, index] = names.map(|name| Output::create(&self.path(&name), false));
         self.current = Some(Current { warc: warc?, index: index? });
-        sync_dir(&self.out.join(DIR))
+        Ok(sync_dir(&self.out.join(DIR))?)
     }
 }
 

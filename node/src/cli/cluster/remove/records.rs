@@ -11,10 +11,7 @@ use dolomedes_raft::cluster::worker::is_worker;
 use dolomedes_rpc::call;
 use dolomedes_server::{
     jobs::job_of,
-    results::{
-        copies::{list, plan::View},
-        handover,
-    },
+    results::copies::{list, plan::View},
 };
 use indicatif::{HumanBytes, HumanCount};
 use serde_json::{Value, json};
@@ -33,8 +30,8 @@ pub(super) struct Plan {
     is_member: bool,
     /// `None` if the cluster cannot list them.
     parts: Option<Vec<v1::JobPart>>,
-    /// The parts that list the node. `None` below cluster version 4.
-    copies: Option<Vec<View>>,
+    /// The parts that list the node.
+    copies: Vec<View>,
     jobs: Vec<v1::Job>,
     /// Those with records of earlier rounds, which cannot be fetched again.
     refreshed: Vec<String>,
@@ -67,15 +64,15 @@ impl Plan {
         let mut parts = match held(client, node).await {
             // A group without a leader must not prevent the removal of a lost node.
             Err(ClientError::NoAnswer { .. }) if !matches!(fate, Fate::HandOver(_)) => None,
-            parts => parts?,
+            parts => Some(parts?),
         };
-        let mut copies = None;
+        let mut copies = Vec::new();
         if let Some(parts) = &mut parts {
             copies = list(client, &v1::ListCopiesRequest { node, ..Default::default() }).await?;
-            add_ended(parts, copies.as_deref().unwrap_or_default(), node);
+            add_ended(parts, &copies, node);
             // The queues keep a removed node's counters, also after its records have moved or been requeued.
-            if !is_member && let Some(views) = &copies {
-                parts.retain(|part| views.iter().any(|view| is_same(view, part)));
+            if !is_member {
+                parts.retain(|part| copies.iter().any(|view| is_same(view, part)));
             }
         }
         let jobs =
@@ -99,7 +96,7 @@ impl Plan {
     }
 
     fn view(&self, part: &v1::JobPart) -> Option<&View> {
-        self.copies.iter().flatten().find(|view| is_same(view, part))
+        self.copies.iter().find(|view| is_same(view, part))
     }
 
     /// The records that other nodes have.
@@ -208,21 +205,13 @@ impl Plan {
     /// Moves the parts of the drained node if that is the plan. Returns the number of records.
     pub(super) async fn hand_over(&mut self, client: &Client) -> anyhow::Result<u64> {
         let (node, Fate::HandOver(receivers)) = (self.node, &self.fate) else { return Ok(0) };
-        let mut views = None;
-        if self.copies.is_some() {
-            views = Some(
-                copies::evacuate(client, node)
-                    .await
-                    .map_err(|error| not_removed(node, &format!("{error:#}")))?,
-            );
-        }
+        let views = copies::evacuate(client, node).await;
+        let views = views.map_err(|error| not_removed(node, &format!("{error:#}")))?;
         // The node has crawled on since the plan was made.
-        let parts = self.parts.insert(held(client, node).await?.unwrap_or_default());
-        add_ended(parts, self.copies.as_deref().unwrap_or_default(), node);
+        let parts = self.parts.insert(held(client, node).await?);
+        add_ended(parts, &self.copies, node);
         'parts: for (turn, part) in parts.iter().enumerate() {
-            if views.as_ref().is_some_and(|views| {
-                !views.iter().any(|view| is_same(view, part) && copies::has_spool(view, node))
-            }) {
+            if !views.iter().any(|view| is_same(view, part) && copies::has_spool(view, node)) {
                 continue;
             }
             let mut errors = Vec::new();
@@ -235,8 +224,7 @@ impl Plan {
             return Err(not_removed(node, &format!("job {} {}", part.job, errors.join("; "))));
         }
         let moved = |part: &v1::JobPart| {
-            let end =
-                views.iter().flatten().find(|view| is_same(view, part)).and_then(|view| view.record.end);
+            let end = views.iter().find(|view| is_same(view, part)).and_then(|view| view.record.end);
             end.map_or(part.records, |end| end.sequence)
         };
         Ok(parts.iter().map(moved).sum())
@@ -290,9 +278,6 @@ async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
         if !status.nodes.iter().any(|known| known.id == node && known.silent_ms < GONE_MS) {
             return Ok(Fate::Lost("it is down"));
         }
-        if status.cluster_version < handover::SINCE {
-            return Ok(Fate::Lost("that needs cluster version 3"));
-        }
         let can_hold = |other: &&v1::Node| {
             other.id != node && other.silent_ms < GONE_MS && !other.draining && !is_worker(&other.version)
         };
@@ -314,12 +299,9 @@ async fn possible_fate(client: &Client, node: u64) -> anyhow::Result<Fate> {
     }
 }
 
-async fn held(client: &Client, node: u64) -> Result<Option<Vec<v1::JobPart>>, ClientError> {
+async fn held(client: &Client, node: u64) -> Result<Vec<v1::JobPart>, ClientError> {
     let call = |to| call!(to, RecordsClient.list_held(v1::ListHeldRequest { node }));
-    match client.with_members(call).await {
-        Err(ClientError::Refused(status)) if status.code() == tonic::Code::Unimplemented => Ok(None),
-        reply => Ok(Some(reply?.into_inner().parts)),
-    }
+    Ok(client.with_members(call).await?.into_inner().parts)
 }
 
 /// Hands one part over, and prints the progress.
@@ -340,7 +322,7 @@ async fn send(client: &Client, part: &v1::JobPart, to: u64) -> anyhow::Result<()
         }
     }
     // A node that shuts down also ends its streams without an error.
-    let left = held(client, part.holder).await?.unwrap_or_default();
+    let left = held(client, part.holder).await?;
     ensure!(
         left.iter().all(|held| (&held.job, held.origin) != (&part.job, part.origin)),
         "the transfer was interrupted"

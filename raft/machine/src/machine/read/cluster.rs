@@ -77,7 +77,7 @@ impl State<'_> {
         Ok(found.map(|Cluster { id, groups, map }| ClusterInfo { id, groups, map }))
     }
 
-    /// The revision and value that [`Extension::SetAuthority`](crate::command::Extension::SetAuthority) last wrote.
+    /// The revision and value that [`Command::SetAuthority`](crate::command::Command::SetAuthority) last wrote.
     pub fn authority(&self) -> Result<Option<(u64, Bytes)>> {
         let Some(cluster) = self.cluster()? else { return Ok(None) };
         let row = self.tables.keyed(Table::Authority, &cluster.id.to_be_bytes());
@@ -86,7 +86,6 @@ impl State<'_> {
     }
 
     /// The placement settings.
-    #[doc(hidden)]
     pub fn placement(&self) -> Result<Placement> {
         Ok(self.record(&self.tables.single(Table::Placement))?.unwrap_or_default())
     }

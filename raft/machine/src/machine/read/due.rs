@@ -27,7 +27,6 @@ pub struct Outlook {
 
 impl State<'_> {
     /// The reply to `command` if it is a claim that would grant nothing and change nothing.
-    #[doc(hidden)]
     pub fn empty_claim(&self, command: &Command) -> Result<Option<Claimed>> {
         let Command::Claim { queue: id, consumer, more, ttl_ms, .. } = command else { return Ok(None) };
         let Some(queue) = self.record::<Queue>(&self.tables.of_queue(Table::Queue, *id))? else {
@@ -50,7 +49,6 @@ impl State<'_> {
     }
 
     /// The queues whose names begin with `prefix`, by name.
-    #[doc(hidden)]
     pub fn outlooks(&self, prefix: &str) -> Result<Vec<Outlook>> {
         let now = self.now()?;
         let mut outlooks = Vec::new();

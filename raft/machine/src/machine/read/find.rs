@@ -35,13 +35,11 @@ pub enum Place {
 
 impl State<'_> {
     /// Whether the queue's seen set has the fingerprint.
-    #[doc(hidden)]
     pub fn has_seen(&self, queue: QueueId, fingerprint: u128) -> Result<bool> {
         Ok(self.reader.get(Family::Seen, &self.tables.seen(queue, fingerprint))?.is_some())
     }
 
     /// A message that has ended in a queue with rounds, and its payload.
-    #[doc(hidden)]
     pub fn find_ended(&self, queue: QueueId, fingerprint: u128) -> Result<Option<(Place, Bytes)>> {
         let get = |row: Vec<u8>| self.reader.get(Family::State, &row);
         let Some(row) = get(self.tables.tracked(queue, fingerprint))?.map(Tracked::from_row).transpose()?
@@ -56,7 +54,6 @@ impl State<'_> {
     }
 
     /// The first ready, leased or delayed message of `key` whose payload `matches`. Scans all messages of the key.
-    #[doc(hidden)]
     pub fn find_queued(
         &self,
         queue: QueueId,

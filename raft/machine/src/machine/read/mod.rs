@@ -27,7 +27,6 @@ pub use self::{
     pending::PendingMessage,
     registry::{Events, Feed, KeyEntry, PastVersion, RegistryPage},
 };
-#[doc(hidden)]
 pub use self::{due::Outlook, shards::Outbox};
 use super::{
     records::{Checkpoint, Clock, CompletionInfo, Dead, Done, Key, NamedQueue, Queue, Receipts, Record},
@@ -178,13 +177,11 @@ impl<'a> State<'a> {
     }
 
     /// Counts holds and delays from the log time `now`. Otherwise they count from the newest entry, which may be a minute old.
-    #[doc(hidden)]
     pub fn at(self, now: LogTime) -> Self {
         Self { read_at: now, ..self }
     }
 
     /// The time that [`Self::at`] has set, or that of the newest entry if that is later.
-    #[doc(hidden)]
     pub fn now(&self) -> Result<LogTime> {
         Ok(self.log_time()?.max(self.read_at))
     }
@@ -234,13 +231,11 @@ impl<'a> State<'a> {
     }
 
     /// The state of a queue's rounds, if they are enabled.
-    #[doc(hidden)]
     pub fn rounds(&self, id: QueueId) -> Result<Option<crate::command::rounds::Rounds>> {
         Ok(self.record::<Queue>(&self.tables.of_queue(Table::Queue, id))?.and_then(shards::rounds_of))
     }
 
     /// Visits the payload of every ready, leased and delayed message.
-    #[doc(hidden)]
     pub fn for_each_queued(&self, id: QueueId, mut visit: impl FnMut(Bytes)) -> Result<()> {
         for table in [Table::Message, Table::Delayed] {
             self.list(self.tables.all_of_queue(table, id), usize::MAX, |_, value| {
@@ -306,7 +301,6 @@ impl<'a> State<'a> {
     }
 
     /// The ready messages of exhausted keys, which the counters include in `dead`. Reads one row for each such key.
-    #[doc(hidden)]
     pub fn over_key_budget(&self, queue: QueueId) -> Result<u64> {
         let mut sum = 0_u64;
         self.list(self.tables.all_of_queue(Table::Exhausted, queue), usize::MAX, |mut parts, _| {

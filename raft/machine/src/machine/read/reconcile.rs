@@ -24,7 +24,6 @@ const MAX_BYTES: usize = 512 << 10;
 
 impl State<'_> {
     /// Answers a survey at log time `now`. `None` if there is no such queue.
-    #[doc(hidden)]
     pub fn survey(&self, id: QueueId, survey: Survey, now: LogTime) -> Result<Option<Surveyed>> {
         let Some(queue) = self.record(&self.tables.of_queue(Table::Queue, id))? else { return Ok(None) };
         let mut answer = Surveyed { status: status(id, &queue, now), ..Surveyed::default() };

@@ -16,7 +16,6 @@ const PAGE: usize = 256;
 
 impl State<'_> {
     /// The first dead letter that a redrive with these filters would requeue. Unlike that command, it reads all of them.
-    #[doc(hidden)]
     pub fn first_to_redrive(
         &self,
         id: QueueId,

@@ -27,7 +27,6 @@ pub struct Outbox {
 
 impl QueueInfo {
     /// Whether a job's queue is the head of shards. It then shows their totals, and has room for no message of its own.
-    #[doc(hidden)]
     pub fn is_head(&self) -> bool {
         self.config.capacity == 0 && self.name.starts_with(PREFIX)
     }
@@ -82,7 +81,6 @@ impl State<'_> {
     }
 
     /// Answers a query at log time `now`.
-    #[doc(hidden)]
     pub fn shard_report(&self, query: &Query, now: LogTime) -> Result<Report> {
         let Some((id, queue)) = self.queue_record(&query.name)? else { return Ok(Report::default()) };
         if let Some(survey) = query.survey {
@@ -122,7 +120,6 @@ impl State<'_> {
     }
 
     /// The oldest batches of a shard for each receiver that is not `excluded`. Any replica will do, however old.
-    #[doc(hidden)]
     pub fn outbox(&self, name: &str, excluded: &BTreeSet<u32>) -> Result<Outbox> {
         let Some((id, Queue { shard: Some(shard), .. })) = self.queue_record(name)? else {
             return Ok(Outbox::default());

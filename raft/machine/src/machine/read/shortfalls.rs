@@ -23,7 +23,6 @@ const MAX_LETTERS: usize = 100;
 
 impl State<'_> {
     /// The shortfalls that stand.
-    #[doc(hidden)]
     pub fn account(&self, queue: QueueId) -> Result<Account> {
         let rounds = self.rounds(queue)?.unwrap_or_default();
         let mut periods = vec![LASTING, rounds.round];

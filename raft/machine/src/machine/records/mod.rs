@@ -35,11 +35,11 @@ pub(super) use self::{
 pub(super) const VERSION: u8 = 1;
 
 /// Adds the purge count to queues, the lease's last use to keys, and the worker to completed and dead messages. Adds the
-/// skipped numbers to the clock, only after `Extension::SkipNumbers`.
+/// skipped numbers to the clock, only after `Command::SkipNumbers`.
 pub(super) const VERSION_2: u8 = 2;
 
 /// Adds the result's sequence number to completed and dead messages, only after `Command::Delivered`. Adds rounds to queues
-/// and keys, only after `Extension::SetRounds`.
+/// and keys, only after `Command::SetRounds`.
 pub(super) const VERSION_3: u8 = 3;
 /// Only for a queue that is a head or a shard.
 const VERSION_4: u8 = 4;

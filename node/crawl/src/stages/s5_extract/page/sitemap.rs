@@ -84,8 +84,7 @@ impl LinkCollector<'_> {
         let withheld = is_too_deep.then_some(SkipReason::Depth).or(self.withheld().filter(|_| is_linked));
         self.has_links = true;
         // The pages that are leased already know nothing of these dates.
-        self.go_first =
-            !is_feed && self.rules.reports_lastmod && entries.iter().any(|(_, date)| date.is_some());
+        self.go_first = !is_feed && entries.iter().any(|(_, date)| date.is_some());
         if inline > 0 {
             self.tell(
                 entries.is_empty(),

@@ -80,8 +80,12 @@ fn a_current_clickhouse_accepts_statements_and_blocks_needs_python() {
         status: Some(200),
         ..PageRecord::default()
     };
-    let found =
-        engine.deliver(Schema::pages(), 1, &page.to_line().unwrap(), "fetched_at, status, isNull(change)");
+    let found = engine.deliver(
+        Schema::pages(),
+        1,
+        &page.to_line(&Default::default()).unwrap(),
+        "fetched_at, status, isNull(change)",
+    );
     assert_eq!(found, "1\t0\n2026-01-02 03:04:05.678\t200\t1\n");
 
     let first = items(r"'a`\ b': {css: a}, born: {css: a, type: date}");

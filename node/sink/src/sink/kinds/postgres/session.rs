@@ -2,13 +2,11 @@
 //!
 //! Statements are unnamed, because a pooler may give each transaction another server.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio_postgres::{Client, Error, error::SqlState, types::Type};
 
 use super::{
@@ -147,7 +145,7 @@ impl Session {
         let table = self.names.table(schema.rule.as_deref());
         let layout = self.layout(&table).await?;
         let key = format!("{schema:?}");
-        let loads = || self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let loads = || self.loads.lock();
         if let Some((_, load)) = loads().get(&key).filter(|(known, _)| *known == layout) {
             return Ok(load.clone());
         }

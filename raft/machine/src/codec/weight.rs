@@ -1,19 +1,16 @@
-//! The approximate encoded size of an operation, by which the queue and its entries are bounded.
+//! The approximate encoded size of a command, by which queues of commands and their entries are bounded.
 
-use crate::command::{Command, Compare, NewMessage, Operation, Outcome, RegistryOp};
+use super::extension::{self, extension};
+use crate::command::{Command, Compare, NewMessage, Outcome, RegistryOp};
 
 const OVERHEAD: usize = 64;
 
-pub(super) fn weight(operation: &Operation) -> usize {
-    OVERHEAD
-        + match operation {
-            Operation::Plain(command) => command_weight(command),
-            Operation::Extension(extension) => extension.body_len(),
-            Operation::Once { operation, .. } => weight(operation),
-        }
+/// About as many bytes as the command has in an entry.
+pub fn weight(command: &Command) -> usize {
+    OVERHEAD + arguments_weight(command)
 }
 
-fn command_weight(command: &Command) -> usize {
+fn arguments_weight(command: &Command) -> usize {
     match command {
         Command::CreateQueue { name, spec, .. } => name.len() + spec.len(),
         Command::ConfigureQueue { spec, .. } => spec.as_ref().map_or(0, |spec| spec.len()),
@@ -62,8 +59,9 @@ fn command_weight(command: &Command) -> usize {
         }
         Command::SetVoters { nodes, .. } => nodes.len() * 8,
         Command::MakeToken { label, .. } => label.len(),
-        Command::Once { .. }
-        | Command::SetQueueState { .. }
+        Command::Once { command, .. } => weight(command),
+        extension!() => extension::message_len(command),
+        Command::SetQueueState { .. }
         | Command::DropQueue { .. }
         | Command::Attach { .. }
         | Command::Tick
