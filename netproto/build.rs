@@ -4,28 +4,8 @@ use std::{env, error::Error, fs, path::PathBuf};
 
 /// The node-to-node protocol, relative to `proto`.
 const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
-/// The public API.
-const API: [&str; 19] = [
-    "dolomedes/v1/queue.proto",
-    "dolomedes/v1/cluster.proto",
-    "dolomedes/v1/placement.proto",
-    "dolomedes/v1/authority.proto",
-    "dolomedes/v1/jobs.proto",
-    "dolomedes/v1/records.proto",
-    "dolomedes/v1/copies.proto",
-    "dolomedes/v1/results.proto",
-    "dolomedes/v1/problems.proto",
-    "dolomedes/v1/rounds.proto",
-    "dolomedes/v1/times.proto",
-    "dolomedes/v1/shortfalls.proto",
-    "dolomedes/v1/explain.proto",
-    "dolomedes/v1/lock.proto",
-    "dolomedes/v1/registry.proto",
-    "dolomedes/v1/checkpoint.proto",
-    "dolomedes/v1/snapshot.proto",
-    "dolomedes/v1/scaling.proto",
-    "dolomedes/v1/monitor.proto",
-];
+/// The directories of the public API.
+const API: [&str; 2] = ["proto/dolomedes/v1", "proto/dolomedes/ext/v1"];
 /// Messages that the dashboard and `cluster health` show as JSON.
 const AS_JSON: [&str; 19] = [
     "NodePlacement",
@@ -57,8 +37,17 @@ fn main() -> Result<(), Box<dyn Error>> {
         // A payload is a slice of what was received, not a copy.
         .bytes(".")
         .compile_fds(protox::compile(PEER, ["proto"])?)?;
-    let api = protox::compile(API, ["proto"])?;
-    let descriptors = PathBuf::from(env::var("OUT_DIR")?).join("dolomedes_v1.bin");
+
+    let mut files = Vec::new();
+    for dir in API {
+        for entry in fs::read_dir(dir)? {
+            files.push(entry?.path());
+        }
+    }
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "proto"));
+    files.sort();
+    let api = protox::compile(files, ["proto"])?;
+    let descriptors = PathBuf::from(env::var("OUT_DIR")?).join("api.bin");
     fs::write(descriptors, prost::Message::encode_to_vec(&api))?;
     let mut builder = tonic_prost_build::configure().bytes(".").btree_map(".");
     for message in AS_JSON {

@@ -2,24 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up has failed")]
 
-mod addresses;
 mod calls;
-mod certificates;
 mod claims;
-mod client_tls;
-mod codings;
-mod connections;
-mod cookies;
-mod deadlines;
-mod framing;
-mod guard;
-mod headers;
-mod http2;
-mod http3;
 mod peer;
 mod peer_support;
-mod protocols;
-mod proxies;
-mod sending;
-mod support;
 mod trust;

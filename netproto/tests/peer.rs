@@ -250,8 +250,14 @@ async fn another_version_and_other_programs_are_refused_with_the_reason() {
 
 #[tokio::test]
 async fn a_foreign_server_is_distinguished_from_a_node_that_is_down() {
-    let canned = crate::support::canned(crate::support::response("", b"hello")).await;
-    let client = client_to(canned.addr);
+    let foreign = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = client_to(foreign.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut tcp, _)) = foreign.accept().await {
+            let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
+            let _ = tokio::io::AsyncWriteExt::write_all(&mut tcp, answer).await;
+        }
+    });
     let error = ask(&client, 2, "x").await.unwrap_err();
     std::assert_matches!(error, PeerError::Lost { .. } | PeerError::Unreachable { .. }, "{error}");
 
@@ -307,12 +313,9 @@ async fn an_opener_that_dies_ends_the_stream_as_lost() {
 
 #[tokio::test]
 async fn a_call_to_a_silent_peer_is_lost_at_its_deadline() {
-    let silent = crate::support::raw(|tcp| async move {
-        std::future::pending::<()>().await;
-        drop(tcp);
-    })
-    .await;
-    let client = client_to(silent.addr);
+    // The kernel accepts connections, which nobody reads.
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = client_to(silent.local_addr().unwrap());
     let call = client.call(2, Lane::Control, Bytes::from_static(b"x"), Duration::from_millis(300));
     let error = soon("the deadline", call).await;
     std::assert_matches!(error, Err(PeerError::Lost { node: 2, .. }), "{error:?}");

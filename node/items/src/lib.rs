@@ -19,7 +19,7 @@ use std::{collections::HashSet, path::Path, sync::Arc};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dolomedes_document::scan::ContentType;
-use dolomedes_netproto::fetch::link_header;
+use dolomedes_fetch::link_header;
 use dolomedes_options::document::read_text;
 use dolomedes_results::record::Change;
 use dolomedes_rules as rules;

@@ -2,9 +2,11 @@
 
 use std::{collections::HashMap, path::Path};
 
-use dolomedes_document::scan::{ContentType, DocumentKind};
-use dolomedes_document::url::AsWritten as _;
-use dolomedes_netproto::fetch::{Limits, decode_body};
+use dolomedes_document::{
+    scan::{ContentType, DocumentKind},
+    url::AsWritten as _,
+};
+use dolomedes_fetch::{Limits, decode_body};
 use dolomedes_results::Record;
 use dolomedes_rules::{Content, ContentFormat, Page, extract};
 use dolomedes_sink::{

@@ -16,9 +16,9 @@ use dolomedes_crawl::{
     middleware::encoding::SetEncoding,
 };
 use dolomedes_document::scan::ContentType;
+use dolomedes_fetch::{Limits, decode_body};
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Health, Input, Pending, RuleVersion};
-use dolomedes_netproto::fetch::{Limits, decode_body};
 use dolomedes_sink::archive::{Capture, MAX_BODY, Reader};
 use url::Url;
 

@@ -11,7 +11,7 @@ use dolomedes_crawl::{
     robots::VerdictKind,
 };
 use dolomedes_document::url::host_key::host_key;
-use dolomedes_netproto::fetch::{FetchFailure, Fetched, Timings};
+use dolomedes_fetch::{FetchFailure, Fetched, Timings};
 use dolomedes_options::{BrowserOptions, NetworkOptions, RenderOptions, clock::Clock};
 use dolomedes_sink::record::{blake3_digest, millis};
 use serde_json::{Value, json};

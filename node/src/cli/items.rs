@@ -10,12 +10,14 @@ use std::{
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use dolomedes_items::{FILE, GONE_FILE, RuleVersion};
-use dolomedes_netproto::wire::{
-    Client, ClientError,
-    v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client, ClientError,
+        v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
+    },
 };
 use dolomedes_results::{CurrentItems, Item, Lines};
-use dolomedes_rpc::call;
 use dolomedes_sink::sink::{Export, Format};
 
 use super::{Exit, Usage, progress::counter, table};

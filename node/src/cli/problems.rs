@@ -1,10 +1,12 @@
 //! Asks a cluster for the problems that `job` and `cluster health` show.
 
-use dolomedes_netproto::wire::{
-    Client,
-    v1::{self, problems_client::ProblemsClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client,
+        v1::{self, problems_client::ProblemsClient},
+    },
 };
-use dolomedes_rpc::call;
 use futures_util::FutureExt as _;
 
 use super::optional;

@@ -8,8 +8,10 @@ use dolomedes_crawl::{
     config::resolve,
     crawl::explain::{self, Answer},
 };
-use dolomedes_netproto::wire::v1::{self, explain_client::ExplainClient};
-use dolomedes_rpc::call;
+use dolomedes_netproto::{
+    call,
+    wire::v1::{self, explain_client::ExplainClient},
+};
 
 use super::{Exit, Usage, to::To};
 

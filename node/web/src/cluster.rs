@@ -6,15 +6,15 @@ use std::{num::NonZeroUsize, sync::Arc, time::Duration};
 use anyhow::Context as _;
 use dolomedes_crawl::status::activity::now_ms;
 use dolomedes_netproto::{
-    peer::Security,
-    wire::v1::{
-        self, jobs_client::JobsClient, monitor_client::MonitorClient, problems_client::ProblemsClient,
-        queues_client::QueuesClient,
-    },
-};
-use dolomedes_rpc::{
     call,
-    ext::{DescribeJobRequest, job_views_client::JobViewsClient},
+    peer::Security,
+    wire::{
+        ext::{DescribeJobRequest, job_views_client::JobViewsClient},
+        v1::{
+            self, jobs_client::JobsClient, monitor_client::MonitorClient, problems_client::ProblemsClient,
+            queues_client::QueuesClient,
+        },
+    },
 };
 use dolomedes_server::{api::Role, health::Monitor, jobs::PREFIX};
 use lru::LruCache;

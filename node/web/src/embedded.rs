@@ -15,10 +15,9 @@ use dolomedes_raft::{
     command::{Command, QueueId, Reply},
     group::Group,
 };
-use dolomedes_rpc::describe::DEAD_LETTERS;
 use dolomedes_server::{
-    api, health,
-    health::{DISK_STALLED, STARTING, StallDetector},
+    api::{self, describe::DEAD_LETTERS},
+    health::{self, DISK_STALLED, STARTING, StallDetector},
     rpc::read,
 };
 use tokio::sync::watch;

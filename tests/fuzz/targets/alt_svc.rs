@@ -1,6 +1,6 @@
 #![no_main]
 
-#[path = "../../../netproto/src/fetch/alt_svc.rs"]
+#[path = "../../../netproto/fetch/src/alt_svc.rs"]
 mod alt_svc;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,6 +1,6 @@
 #![no_main]
 
-#[path = "../../../netproto/src/fetch/link_header.rs"]
+#[path = "../../../netproto/fetch/src/link_header.rs"]
 mod link_header;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use dolomedes_rpc::DESCRIPTORS;
+use dolomedes_netproto::wire::DESCRIPTORS;
 use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 

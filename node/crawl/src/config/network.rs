@@ -33,7 +33,7 @@ pub struct NetworkConfig {
     /// HTTP versions.
     pub http: HttpChoice,
     /// HTTP/3, TLS profile and client certificate.
-    pub transport: dolomedes_netproto::fetch::TransportOptions,
+    pub transport: dolomedes_fetch::TransportOptions,
     /// Headers sent with each request.
     pub headers: Vec<(String, String)>,
     /// Hosts besides the seeds' origins that get Authorization and Cookie headers: `host`, `*.domain`, `host:port` or

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use dolomedes_document::url::AsWritten as _;
+use dolomedes_fetch::AddressLimit;
 use dolomedes_items::RuleVersion;
-use dolomedes_netproto::fetch::AddressLimit;
 use dolomedes_options::{
     ChangeBy, CrawlOptions, JobOptions, PolitenessBy, document::Validator, file, options::MergeDefaults as _,
     redact,

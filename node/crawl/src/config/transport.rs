@@ -3,7 +3,7 @@
 use std::{fs::File, io::Read as _, path::Path};
 
 use anyhow::{Context as _, ensure};
-use dolomedes_netproto::fetch::{ClientIdentity, Http3Mode, TlsProfile, TransportOptions};
+use dolomedes_fetch::{ClientIdentity, Http3Mode, TlsProfile, TransportOptions};
 use dolomedes_options::{HttpChoice, NetworkOptions, SecretPem, redact};
 
 /// Largest certificate or key file, in bytes.

@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 
 use dolomedes_document::url::host_key;
-use dolomedes_netproto::fetch::Fetched;
+use dolomedes_fetch::Fetched;
 use dolomedes_sink::record::PageRecord;
 use lru::LruCache;
 use parking_lot::Mutex;

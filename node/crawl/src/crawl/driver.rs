@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use dolomedes_netproto::fetch::AddressLimit;
+use dolomedes_fetch::AddressLimit;
 use dolomedes_options::clock::{Clock, rfc3339_ms};
 use dolomedes_raft::{
     command::{Command, Consumer, LeaseRef, NewMessage, QueueId, QueueState, Reply},

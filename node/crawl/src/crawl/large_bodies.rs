@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use dolomedes_netproto::fetch::{Fetched, OVERFLOW_BYTES};
+use dolomedes_fetch::{Fetched, OVERFLOW_BYTES};
 use dolomedes_sink::record::Extras;
 
 use crate::{

@@ -11,7 +11,7 @@ use dolomedes_document::{
     scan::{self, ContentType, DocumentKind},
     url::{host_key, registrable_domain},
 };
-use dolomedes_netproto::fetch::redirect;
+use dolomedes_fetch::redirect;
 use dolomedes_options::PolitenessBy;
 use dolomedes_raft::command::NewMessage;
 use lru::LruCache;

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::anyhow;
 use dolomedes_document::url::host_key;
+use dolomedes_fetch::{FailureKind, FetchFailure};
 use dolomedes_items::RuleVersion;
-use dolomedes_netproto::fetch::{FailureKind, FetchFailure};
 use dolomedes_options::{clock::Clock, redact::is_credential};
 use dolomedes_rules::{RenderMode, Request, Step};
 use http::HeaderMap;

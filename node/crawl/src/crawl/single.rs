@@ -7,8 +7,8 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use dolomedes_fetch::{FetchFailure, Fetched};
 use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion, extract};
-use dolomedes_netproto::fetch::{FetchFailure, Fetched};
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_rules::{Content, Problem, RenderMode, Request};
 use dolomedes_sink::record::RenderRecord;

@@ -15,7 +15,7 @@ use std::{
 };
 
 use dolomedes_document::url::action;
-use dolomedes_netproto::fetch::Fetched;
+use dolomedes_fetch::Fetched;
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_sink::record::{PageRecord, SkipReason, StoredFile, UrlOutcome};
 use tokio::sync::oneshot;

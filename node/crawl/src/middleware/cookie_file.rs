@@ -3,7 +3,7 @@
 use std::{collections::HashMap, fmt::Write as _, time::SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
-use dolomedes_netproto::fetch::cookies::{MAX_COOKIE_BYTES, SavedCookie};
+use dolomedes_fetch::cookies::{MAX_COOKIE_BYTES, SavedCookie};
 use url::Host;
 
 use super::{BoxFuture, Call, Middleware, Next, Reply};

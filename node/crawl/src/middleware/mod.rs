@@ -18,7 +18,7 @@ mod tests;
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched, Request, Timings, cookies::CookieJar};
+use dolomedes_fetch::{FailureKind, FetchFailure, Fetched, Request, Timings, cookies::CookieJar};
 use dolomedes_options::{host_pattern, redact};
 pub use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue};

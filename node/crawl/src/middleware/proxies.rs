@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dolomedes_netproto::fetch::FailureKind;
+use dolomedes_fetch::FailureKind;
 use dolomedes_options::redact;
 use lru::LruCache;
 use parking_lot::Mutex;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use dolomedes_netproto::fetch::cookies::CookieJar;
+use dolomedes_fetch::cookies::CookieJar;
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};

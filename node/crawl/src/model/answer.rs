@@ -1,7 +1,7 @@
 //! A short stand-in for a response, which tells whether two URLs have given the same. A core.
 
 use dolomedes_document::{outline, scan::ContentType};
-use dolomedes_netproto::fetch::{Fetched, redirect};
+use dolomedes_fetch::{Fetched, redirect};
 use memchr::{memchr, memchr_iter, memmem};
 use url::{Position, Url};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dolomedes_netproto::fetch::{FailureKind, FetchFailure, Fetched};
+use dolomedes_fetch::{FailureKind, FetchFailure, Fetched};
 
 /// Transfer times are given for this many bytes. A much smaller body arrives with its head, and says nothing.
 const TRANSFER_BYTES: u64 = 32 << 10;

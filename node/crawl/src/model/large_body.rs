@@ -10,7 +10,7 @@ use dolomedes_document::{
     scan::{ContentType, DocumentKind},
     sitemap::is_sitemap,
 };
-use dolomedes_netproto::fetch::{FetchFailure, Overflow};
+use dolomedes_fetch::{FetchFailure, Overflow};
 use dolomedes_rules::Page;
 use dolomedes_sink::record::LargeBody;
 use dolomedes_storage::spool::NewAttachment;

@@ -2,7 +2,7 @@
 //! read. A core.
 
 use dolomedes_document::url::CanonicalRules;
-use dolomedes_netproto::fetch::Cut;
+use dolomedes_fetch::Cut;
 use dolomedes_sink::record::PageRecord;
 use prost::Message as _;
 

@@ -2,8 +2,8 @@
 
 use data_encoding::HEXLOWER;
 use dolomedes_document::url::{CanonicalRules, canonical};
+use dolomedes_fetch::Conditional;
 use dolomedes_items::Digests;
-use dolomedes_netproto::fetch::Conditional;
 use dolomedes_options::ChangeBy;
 use dolomedes_raft::command::{rounds::Schedule, shortfalls::Shortfall};
 use dolomedes_results::record::Change;

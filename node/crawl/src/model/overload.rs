@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use dolomedes_netproto::fetch::FailureKind;
+use dolomedes_fetch::FailureKind;
 use lru::LruCache;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;

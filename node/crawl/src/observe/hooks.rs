@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use dolomedes_browser::{Error as BrowserError, Rendered};
-use dolomedes_netproto::fetch::{FetchFailure, Fetched, Fetcher, Overflow, Request};
+use dolomedes_fetch::{FetchFailure, Fetched, Fetcher, Overflow, Request};
 use dolomedes_raft::command::{NewMessage, PutStatus};
 use dolomedes_sink::record::PageRecord;
 use dolomedes_telemetry::traces::{self, Span};

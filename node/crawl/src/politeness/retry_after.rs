@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use dolomedes_netproto::fetch::retry_after::parse;
+use dolomedes_fetch::retry_after::parse;
 
 /// How long to wait, in milliseconds from `now_ms` (since 1970). A date in the past is 0. `None` where the value is
 /// neither a number of seconds nor an HTTP date; the caller then treats the header as missing.

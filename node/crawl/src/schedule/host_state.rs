@@ -5,7 +5,7 @@
 //! load. A lease lost in a crash holds its host for one delay.
 
 use bytes::Bytes;
-use dolomedes_netproto::fetch::cookies::CookieJar;
+use dolomedes_fetch::cookies::CookieJar;
 use dolomedes_raft::{
     command::{Grant, rounds::Recurring},
     machine::limits::KEY_STATE_BYTES,

@@ -10,7 +10,7 @@ pub(crate) mod s6_compare;
 pub mod s7_commit;
 
 use bytes::Bytes;
-use dolomedes_netproto::fetch::{Cut, Fetched};
+use dolomedes_fetch::{Cut, Fetched};
 use dolomedes_raft::command::NewMessage;
 use dolomedes_sink::record::{OptionalKeys, PageRecord, UrlOutcome, blake3_digest};
 

@@ -8,7 +8,8 @@ use std::{
     },
 };
 
-use dolomedes_netproto::{fetch::AddressLimit, wire::v1::ShortfallList};
+use dolomedes_fetch::AddressLimit;
+use dolomedes_netproto::wire::v1::ShortfallList;
 use dolomedes_raft::command::Counters;
 use dolomedes_sink::sink::{Progress, SinkStatus};
 use parking_lot::Mutex;

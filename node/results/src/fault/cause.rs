@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dolomedes_netproto::fetch::{FailureKind, FetchFailure};
+use dolomedes_fetch::{FailureKind, FetchFailure};
 use url::Url;
 
 use super::error_code::{ErrorCode, NotRequested};

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use dolomedes_netproto::fetch::{Cut, FailureKind};
+use dolomedes_fetch::{Cut, FailureKind};
 
 /// The `error` of a page record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use dolomedes_fetch::{Cut, FailureKind};
 pub use dolomedes_machine::command::shortfalls::Shortfall;
-use dolomedes_netproto::fetch::{Cut, FailureKind};
 
 use super::{
     cause,

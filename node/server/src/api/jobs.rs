@@ -216,7 +216,8 @@ impl JobsApi for JobService {
     async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Answer<v1::Job> {
         let group = self.group_of(&request.get_ref().name);
         let here = |group, v1::UpdateJobRequest { name, options }| async move {
-            let request = dolomedes_rpc::ext::ChangeJobRequest { name, options, ..Default::default() };
+            let request =
+                dolomedes_netproto::wire::ext::ChangeJobRequest { name, options, ..Default::default() };
             Ok(self.change(group, request).await?.job.unwrap_or_default())
         };
         self.0.rpc.serve(group, request, here, there!(JobsClient.update_job)).await

@@ -1,9 +1,10 @@
-//! The gRPC API of `netproto/proto` and `node/rpc`. The leader of the relevant group executes each call; other nodes forward it
+//! The gRPC API of `netproto/proto`. The leader of the relevant group executes each call; other nodes forward it
 //! unchanged, at most once.
 
 mod auth;
 mod authority;
 mod cluster;
+pub mod describe;
 mod disk;
 mod feed;
 mod jobs;

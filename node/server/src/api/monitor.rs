@@ -3,15 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use dolomedes_crawl::status::activity;
-use dolomedes_netproto::wire::v1::{self, monitor_client::MonitorClient, monitor_server};
-use dolomedes_rpc::{
-    describe,
+use dolomedes_netproto::wire::{
     ext::{self, job_views_server::JobViews},
+    v1::{self, monitor_client::MonitorClient, monitor_server},
 };
 use tonic::{Request, Response, service::Routes};
 
 use super::{Answer, Api, Role, there};
-use crate::{health::Monitor, jobs::PREFIX, results::shortfalls};
+use crate::{api::describe, health::Monitor, jobs::PREFIX, results::shortfalls};
 
 pub(super) struct MonitorService {
     pub(super) api: Api,
@@ -62,7 +61,7 @@ impl JobViews for JobViewService {
         }
         let queue = format!("{PREFIX}{}", request.name);
         let limit = Duration::from_millis(request.timeout_ms.into());
-        let mut view = describe::serve(routes.clone(), request, silences).await?;
+        let mut view = Box::pin(describe::assemble(routes.clone(), &request, &silences)).await?;
 
         if view.completeness.as_ref().is_some_and(|list| list.complete.is_some()) {
             match tokio::time::timeout(limit, shortfalls::omissions(&monitor.node, &queue)).await {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dolomedes_rpc::ext::{
+use dolomedes_netproto::wire::ext::{
     DescribeNodesRequest, NodeView, NodeViewList, node_views_client::NodeViewsClient,
     node_views_server::NodeViews,
 };

@@ -3,8 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use axum::middleware::{from_fn, from_fn_with_state};
-use dolomedes_netproto::wire::v1;
-use dolomedes_rpc::ext;
+use dolomedes_netproto::wire::{ext, v1};
 use futures_util::future::BoxFuture;
 use tonic::{server::NamedService, service::Routes};
 use tonic_health::ServingStatus;
@@ -121,7 +120,7 @@ impl Api {
             }
             let reflection = || {
                 tonic_reflection::server::Builder::configure()
-                    .register_encoded_file_descriptor_set(dolomedes_rpc::DESCRIPTORS)
+                    .register_encoded_file_descriptor_set(dolomedes_netproto::wire::DESCRIPTORS)
                     .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             };
             let routes = routes.add_service(health).add_service(reflection().build_v1()?);

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use dolomedes_crawl::{
-    config::retired::{is_wholly_excluded, retire},
     config::{
         difference::{Difference, EXCLUSION_REMOVED, SINK_ADDED, SINK_REMOVED, without},
         resolve,
+        retired::{is_wholly_excluded, retire},
     },
     middleware::spec::refuse_files,
 };
 use dolomedes_document::url::scope::{Scope, ScopeKind};
+use dolomedes_netproto::wire::ext::ChangeJobRequest;
 use dolomedes_options::{JobOptions, declaration::updatable, redact};
-use dolomedes_rpc::ext::ChangeJobRequest;
 use dolomedes_sink::sink::{merge_sinks, remove_sink};
 use serde_json::{Map, Value};
 

@@ -8,7 +8,8 @@ use dolomedes_crawl::{
     config::{Browsers, signing::Signer},
     middleware,
 };
-use dolomedes_netproto::{fetch::StaticNames, wire::v1};
+use dolomedes_fetch::StaticNames;
+use dolomedes_netproto::wire::v1;
 use dolomedes_options::{JobOptions, NetworkOptions, redact};
 use dolomedes_raft::cluster::ClusterNode;
 use dolomedes_sink::sink::{RemoteSink, SinkPattern};

@@ -39,6 +39,10 @@ use crate::{
     results::{Store, rollback},
 };
 
+/// The metadata key with which JobOnNode says that a running job has nothing due.
+pub(crate) const SLEEPING: &str = "dolomedes-sleeping";
+/// The metadata key with which JobOnNode says that a running job has no slot.
+pub(crate) const WAITING: &str = "dolomedes-waiting";
 /// Polling interval of the job list.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Jobs that a node crawls at once, and parts that it only delivers. Further ones wait.

@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dolomedes_rpc::describe::{SLEEPING, WAITING};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{
-    MAX_RUNNING, Supervisor,
+    MAX_RUNNING, SLEEPING, Supervisor, WAITING,
     admission::{self, Job, Phase},
 };
 use crate::jobs::{FrontierName, JobId, Listing, Part};

@@ -4,12 +4,14 @@ use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
-use dolomedes_netproto::wire::{
-    Client,
-    v1::{self, PlacementMode, placement_client::PlacementClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client,
+        v1::{self, PlacementMode, placement_client::PlacementClient},
+    },
 };
 use dolomedes_raft::command::placement::MAX_GROUPS;
-use dolomedes_rpc::call;
 use serde_json::{Value, json};
 
 use crate::cli::{optional, to::To};

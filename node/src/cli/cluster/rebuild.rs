@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use dolomedes_netproto::wire::v1::{self, cluster_client::ClusterClient};
-use dolomedes_rpc::call;
+use dolomedes_netproto::{
+    call,
+    wire::v1::{self, cluster_client::ClusterClient},
+};
 use dolomedes_storage::directory::DataDir;
 use serde_json::json;
 

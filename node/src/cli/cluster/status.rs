@@ -1,12 +1,15 @@
 //! The output of `cluster status` and `cluster members`.
 
 use anyhow::Context as _;
-use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_raft::{cluster::worker::is_worker, version};
-use dolomedes_rpc::{
+use dolomedes_netproto::{
     call,
-    ext::{DescribeNodesRequest, NodeView, node_views_client::NodeViewsClient},
+    wire::{
+        Client,
+        ext::{DescribeNodesRequest, NodeView, node_views_client::NodeViewsClient},
+        v1,
+    },
 };
+use dolomedes_raft::{cluster::worker::is_worker, version};
 use dolomedes_server::health::{NO_QUORUM, tolerance::failures_tolerated};
 use serde_json::{Value, json};
 

@@ -1,15 +1,20 @@
 //! `job submit --apply`: makes a job that exists equal to the submitted one.
 
 use dolomedes_crawl::{
-    config::difference::{Difference, without},
-    config::retired::Retired,
+    config::{
+        difference::{Difference, without},
+        retired::Retired,
+    },
     crawl::start_directories,
 };
 use dolomedes_items::{RuleVersion, version_id};
-use dolomedes_netproto::wire::{Client, ClientError, v1};
-use dolomedes_rpc::{
+use dolomedes_netproto::{
     call,
-    ext::{ChangeJobRequest, OptionDifference, job_changes_client::JobChangesClient},
+    wire::{
+        Client, ClientError,
+        ext::{ChangeJobRequest, OptionDifference, job_changes_client::JobChangesClient},
+        v1,
+    },
 };
 use dolomedes_server::jobs::{Spec, rules::Versions};
 

@@ -11,12 +11,17 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use dolomedes_items::FILE as ITEMS;
-use dolomedes_netproto::wire::{
-    Client, ClientError,
-    v1::{self, records_client::RecordsClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client, ClientError,
+        v1::{self, records_client::RecordsClient},
+    },
 };
-use dolomedes_rpc::call;
-use dolomedes_server::results::{copies, export, export::INCOMPLETE};
+use dolomedes_server::results::{
+    copies,
+    export::{self, INCOMPLETE},
+};
 use dolomedes_sink::sink::OutDir;
 use futures_util::{Stream, StreamExt as _};
 use indicatif::{HumanBytes, HumanCount};

@@ -5,12 +5,14 @@ use std::{io::IsTerminal as _, path::PathBuf};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
-use dolomedes_netproto::wire::v1::{self, JobState};
+use dolomedes_netproto::wire::{
+    ext::ChangeJobRequest,
+    v1::{self, JobState},
+};
 use dolomedes_options::{
     Usage,
     declaration::{UpdateFlags, updatable},
 };
-use dolomedes_rpc::ext::ChangeJobRequest;
 use dolomedes_server::jobs::{NOT_UNSETTABLE, spec::set_options};
 use serde_json::{Value, json};
 

@@ -17,12 +17,13 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use dolomedes_crawl::config::difference::Difference;
 use dolomedes_document::url::ScopeKind;
-use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_options::{JobOptions, options::MergeDefaults as _};
-use dolomedes_rpc::{
-    describe::MAX_TIMEOUT_MS,
+use dolomedes_netproto::wire::{
+    Client,
     ext::{DescribeJobRequest, JobView},
+    v1,
 };
+use dolomedes_options::{JobOptions, options::MergeDefaults as _};
+use dolomedes_server::api::describe::MAX_TIMEOUT_MS;
 
 use super::{Exit, Usage, differences, to::To};
 

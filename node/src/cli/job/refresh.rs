@@ -1,11 +1,13 @@
 //! `job refresh`: starts a round of a job's recrawl.
 
 use clap::Args;
-use dolomedes_netproto::wire::{
-    Client,
-    v1::{self, rounds_client::RoundsClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client,
+        v1::{self, rounds_client::RoundsClient},
+    },
 };
-use dolomedes_rpc::call;
 
 use super::{lifecycle::condition, say, wait};
 use crate::cli::{Exit, to::To};

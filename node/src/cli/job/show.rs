@@ -3,15 +3,15 @@
 use std::{fmt::Write as _, time::Duration};
 
 use dolomedes_crawl::status::completeness;
-use dolomedes_netproto::wire::{
-    Client, ClientError,
-    v1::{self, jobs_client::JobsClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client, ClientError,
+        ext::{DescribeJobRequest, JobNode, JobView, job_views_client::JobViewsClient},
+        v1::{self, jobs_client::JobsClient},
+    },
 };
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_rpc::{
-    call,
-    ext::{DescribeJobRequest, JobNode, JobView, job_views_client::JobViewsClient},
-};
 use dolomedes_server::{
     health::problems::{NO_SEED, SINK, describe},
     jobs::display::{Times, state_name},

@@ -1,7 +1,6 @@
 //! The sinks of a job in `job show` and `job wait`.
 
-use dolomedes_netproto::wire::{Client, v1};
-use dolomedes_rpc::ext::JobNode;
+use dolomedes_netproto::wire::{Client, ext::JobNode, v1};
 use indicatif::HumanCount;
 use serde_json::{Value, json};
 

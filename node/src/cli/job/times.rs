@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use dolomedes_netproto::wire::{
-    Client,
-    v1::{self, times_client::TimesClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client,
+        v1::{self, times_client::TimesClient},
+    },
 };
 use dolomedes_options::clock::rfc3339_ms;
-use dolomedes_rpc::call;
 
 use crate::cli::optional;
 

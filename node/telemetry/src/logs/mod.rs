@@ -31,7 +31,7 @@ const EVENTS: &str = "error,opentelemetry=warn,dolomedes=info,dolomedes_raft::cl
     dolomedes_raft::group::rpc=error,dolomedes_raft::group::rpc::send=warn,dolomedes::crawl::open=warn";
 /// The default for commands that report on the terminal themselves.
 const PROBLEMS: &str = "error,opentelemetry=warn,dolomedes::telemetry=warn,dolomedes::s3=warn,dolomedes::sink::check=warn,\
-    dolomedes::sink::table=warn,dolomedes_netproto::fetch::shortage=warn,dolomedes_storage::rocks::recovery=warn,\
+    dolomedes::sink::table=warn,dolomedes_fetch::shortage=warn,dolomedes_storage::rocks::recovery=warn,\
     dolomedes_browser=warn";
 
 /// The instance id, if logs are JSON.

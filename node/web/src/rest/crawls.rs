@@ -5,10 +5,8 @@ use std::collections::HashSet;
 use axum::Json;
 use dolomedes_crawl::config::resolve;
 use dolomedes_document::url::{Scope, ScopeKind};
-use dolomedes_netproto::{
-    fetch::FailureKind,
-    wire::v1::{self, JobState, checkpoints_client::CheckpointsClient},
-};
+use dolomedes_fetch::FailureKind;
+use dolomedes_netproto::wire::v1::{self, JobState, checkpoints_client::CheckpointsClient};
 use dolomedes_options::{JobOptions, redact};
 use dolomedes_results::{Record, record::UrlOutcome};
 use dolomedes_server::jobs::{PREFIX, rules::Checkpoints as _};

@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dolomedes_crawl::crawl::failure_kind;
-use dolomedes_netproto::fetch::FailureKind;
+use dolomedes_fetch::FailureKind;
 use http::{HeaderValue, StatusCode, header, request::Parts};
 use schemars::JsonSchema;
 use serde::{Serialize, de::DeserializeOwned};

@@ -4,12 +4,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, response::IntoResponse};
 use dolomedes_crawl::{rounds_checkpoint, status::completeness::Omissions};
-use dolomedes_netproto::wire::v1::{
-    self, explain_client::ExplainClient, jobs_client::JobsClient, rounds_client::RoundsClient,
-    times_client::TimesClient,
+use dolomedes_netproto::wire::{
+    ext::{DescribeJobRequest, job_views_client::JobViewsClient},
+    v1::{
+        self, explain_client::ExplainClient, jobs_client::JobsClient, rounds_client::RoundsClient,
+        times_client::TimesClient,
+    },
 };
 use dolomedes_options::redact;
-use dolomedes_rpc::ext::{DescribeJobRequest, job_views_client::JobViewsClient};
 use dolomedes_server::jobs::{
     Changes, Spec,
     display::{Times, state_name},

@@ -68,7 +68,7 @@ macro_rules! ask {
         let (call, message) = (&$call, $message);
         call.repeat(move || {
             let request = call.caller.request(Clone::clone(&message));
-            Box::pin(dolomedes_rpc::call!(call.api.services.clone(), $client.$method(request)))
+            Box::pin(dolomedes_netproto::call!(call.api.services.clone(), $client.$method(request)))
         })
     }};
 }

@@ -8,8 +8,8 @@ use dolomedes_crawl::{
     crawl::{Refusal, Scrape, SinglePage},
 };
 use dolomedes_document::outline;
+use dolomedes_fetch::FailureKind;
 use dolomedes_items::on_pool;
-use dolomedes_netproto::fetch::FailureKind;
 use dolomedes_options::redact;
 use dolomedes_rules::{RenderMode, Step};
 use http::StatusCode;

@@ -1,7 +1,9 @@
 //! Roles of access tokens.
 
-use dolomedes_netproto::wire::{Access, Client, ClientOptions, Token};
-use dolomedes_rpc::{DESCRIPTORS, call};
+use dolomedes_netproto::{
+    call,
+    wire::{Access, Client, ClientOptions, DESCRIPTORS, Token},
+};
 use dolomedes_tests::{
     cluster::{Cluster, TIMEOUT},
     wait::eventually,

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use dolomedes_netproto::fetch::{AddressLimit, spare_requests};
+use dolomedes_fetch::{AddressLimit, spare_requests};
 use dolomedes_storage::rocks::memory_limit;
 use dolomedes_telemetry::metrics::process::resident_bytes;
 

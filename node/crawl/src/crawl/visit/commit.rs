@@ -2,8 +2,8 @@
 //!
 //! Every visit ends here, so this is where `--purpose` removes a reserved response, before the spool or any sink sees it.
 
+use dolomedes_fetch::Fetched;
 use dolomedes_items::Comparison;
-use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::clock::wall_ms;
 use dolomedes_sink::record::{Exchange, Extras, UrlOutcome};
 use url::Position;

@@ -1,7 +1,7 @@
 //! Applies a visit's briefing, and collects its [`Evidence`] and its omissions.
 
 use dolomedes_document::url::{AsWritten as _, action};
-use dolomedes_netproto::fetch::{Fetched, redirect};
+use dolomedes_fetch::{Fetched, redirect};
 use dolomedes_sink::record::SkipReason;
 use http::header;
 use url::{Position, Url};

@@ -1,7 +1,7 @@
 //! Stage 3 of a visit: whether a reply is a page, a redirect or a failure.
 
 use dolomedes_document::sitemap::{after_notices, is_sitemap};
-use dolomedes_netproto::fetch::{FetchFailure, Fetched};
+use dolomedes_fetch::{FetchFailure, Fetched};
 use dolomedes_sink::record::UrlOutcome;
 use http::StatusCode;
 
@@ -17,7 +17,7 @@ use crate::{
     stages::{
         Again, Draft, End, Links,
         s1_plan::Plan,
-        s2_send::{self},
+        s2_send,
         s3_judge::{self, Verdict, redirects::Redirect},
         s6_compare::ends,
     },

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Instant};
 
 use dolomedes_document::url::host_key;
+use dolomedes_fetch::{Cut, Fetched};
 use dolomedes_items::{Held, Output, RuleVersion};
-use dolomedes_netproto::fetch::{Cut, Fetched};
 use dolomedes_sink::record::{SkipReason, UrlOutcome};
 use http::StatusCode;
 

@@ -1,6 +1,6 @@
 //! A visit whose response comes from the crawl's own WARC files.
 
-use dolomedes_netproto::fetch::{Fetched, Limits, decode_body};
+use dolomedes_fetch::{Fetched, Limits, decode_body};
 use dolomedes_sink::{
     archive::MAX_BODY,
     record::UrlOutcome,

@@ -1,6 +1,6 @@
 //! Records what a page may be used for, and withholds it if its site has reserved it against the `--purpose`.
 
-use dolomedes_netproto::fetch::Fetched;
+use dolomedes_fetch::Fetched;
 use http::header::CONTENT_TYPE;
 
 use super::{Finding, Stages, Stop};

@@ -1,7 +1,7 @@
 //! Checks whether a session still works, without the password. That takes a *control page*: one that looks different without
 //! the session.
 
-use dolomedes_netproto::fetch::redirect;
+use dolomedes_fetch::redirect;
 use tokio::time::sleep;
 use url::Url;
 

@@ -1,6 +1,6 @@
 //! Fetches the login form and submits it, within the account's budget of attempts.
 
-use dolomedes_netproto::fetch::{Fetched, redirect};
+use dolomedes_fetch::{Fetched, redirect};
 use dolomedes_options::host_pattern;
 use http::{Method, StatusCode, header};
 use tokio::time::sleep;

@@ -10,8 +10,8 @@ mod settings;
 use std::{sync::Arc, time::Duration};
 
 use dolomedes_document::{scan::ContentType, url::AsWritten as _};
+use dolomedes_fetch::{FailureKind, Fetched, redirect};
 use dolomedes_items::on_pool;
-use dolomedes_netproto::fetch::{FailureKind, Fetched, redirect};
 use dolomedes_rules::Page;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use lru::LruCache;

@@ -1,7 +1,7 @@
 //! Lets sitemaps exceed the default body limit, up to the 50 MiB of their format, and bounds how many do so at once.
 
 use dolomedes_document::sitemap::{self, SitemapLimits};
-use dolomedes_netproto::fetch::{Cut, Fetched, Limits};
+use dolomedes_fetch::{Cut, Fetched, Limits};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::model::{known::KnownCache, task::TaskKind};

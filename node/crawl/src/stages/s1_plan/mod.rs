@@ -6,8 +6,8 @@ mod repeats;
 use std::sync::{Arc, LazyLock};
 
 use dolomedes_document::url::{CanonicalRules, canonicalize};
+use dolomedes_fetch::{Conditional, Fetched};
 use dolomedes_items::RuleVersion;
-use dolomedes_netproto::fetch::{Conditional, Fetched};
 use dolomedes_options::redact::is_credential;
 use dolomedes_raft::command::inventory::{Attempt, Reach};
 use dolomedes_rules::Request;

@@ -1,7 +1,7 @@
 //! The raw request and response for a WARC file. A core.
 
 use bytes::Bytes;
-use dolomedes_netproto::fetch::{Cut, Fetched};
+use dolomedes_fetch::{Cut, Fetched};
 use dolomedes_sink::record::{Exchange, Truncated};
 
 use super::{masking, request::Requester};

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use dolomedes_netproto::fetch::{FetchFailure, Fetched, retry_after::retry_after};
+use dolomedes_fetch::{FetchFailure, Fetched, retry_after::retry_after};
 use dolomedes_sink::record::{self, PageRecord, Timings};
 use http::Version;
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-use dolomedes_netproto::fetch::{Cut, FailureKind, Fetched, OVERFLOW_BYTES, OVERFLOW_START_BYTES};
+use dolomedes_fetch::{Cut, FailureKind, Fetched, OVERFLOW_BYTES, OVERFLOW_START_BYTES};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use tokio::sync::Semaphore;
 

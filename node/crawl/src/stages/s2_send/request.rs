@@ -5,7 +5,7 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use dolomedes_document::{url::AsWritten as _, usage::Purpose};
-use dolomedes_netproto::fetch::{
+use dolomedes_fetch::{
     Cut, Deadlines, FetchFailure, Fetched, FetcherConfig, HttpVersions, Limits, MinRate, Request,
     StaticNames, cookies::CookieJar, redirect,
 };

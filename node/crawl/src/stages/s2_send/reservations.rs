@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dolomedes_document::usage::{Purpose, Usage};
-use dolomedes_netproto::fetch::redirect;
+use dolomedes_fetch::redirect;
 use http::HeaderMap;
 use url::Url;
 

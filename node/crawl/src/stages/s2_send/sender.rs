@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dolomedes_netproto::fetch::{
+use dolomedes_fetch::{
     ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions,
     cookies::{CookieJar, MAX_PER_SITE},
 };

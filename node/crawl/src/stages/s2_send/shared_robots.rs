@@ -1,7 +1,7 @@
 //! Which responses for robots.txt a requester may take from other jobs, and give to them.
 
 use bytes::Bytes;
-use dolomedes_netproto::fetch::Fetched;
+use dolomedes_fetch::Fetched;
 use url::Url;
 
 use crate::{

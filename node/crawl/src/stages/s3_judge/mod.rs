@@ -10,11 +10,11 @@ pub(crate) mod retries;
 use std::sync::Arc;
 
 use dolomedes_document::scan::ContentType;
-use dolomedes_items::Input;
-use dolomedes_netproto::fetch::{
+use dolomedes_fetch::{
     Cut, FetchFailure, Fetched,
     redirect::{self, RedirectError},
 };
+use dolomedes_items::Input;
 use dolomedes_rules::Request;
 use url::Url;
 

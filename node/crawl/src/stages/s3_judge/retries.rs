@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use dolomedes_netproto::{backoff::Backoff, fetch::FetchFailure};
+use dolomedes_fetch::FetchFailure;
+use dolomedes_netproto::backoff::Backoff;
 
 use super::Policy;
 use crate::{

@@ -10,7 +10,7 @@ use std::{
 };
 
 use dolomedes_document::url::host_key;
-use dolomedes_netproto::fetch::{FetchFailure, Fetched};
+use dolomedes_fetch::{FetchFailure, Fetched};
 use http::header;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};

@@ -15,8 +15,8 @@ use dolomedes_document::{
     scan::{self, CharsetHints, ContentType, DocumentKind},
     url::host_key,
 };
+use dolomedes_fetch::{Cut, Fetched};
 use dolomedes_items::{Comparison, Pending, RuleVersion};
-use dolomedes_netproto::fetch::{Cut, Fetched};
 use dolomedes_rules::{Content, ContentFormat, Page, RenderMode, Rendering, Request, Step};
 use dolomedes_sink::record::{RenderRecord, millis};
 use http::{HeaderValue, header};

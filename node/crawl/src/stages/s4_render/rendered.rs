@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dolomedes_document::outline;
+use dolomedes_fetch::Fetched;
 use dolomedes_items::RuleVersion;
-use dolomedes_netproto::fetch::Fetched;
 use dolomedes_sink::record::{Exchange, PageRecord, Rendering, StoredFile, blake3_digest};
 use url::Url;
 

@@ -14,7 +14,7 @@ use dolomedes_document::{
     url::action,
     usage::Usage,
 };
-use dolomedes_netproto::fetch::{Cut, FetchFailure, redirect};
+use dolomedes_fetch::{Cut, FetchFailure, redirect};
 use dolomedes_options::redact::is_credential;
 use dolomedes_sink::record::SkipReason;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};

@@ -2,9 +2,9 @@
 
 use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
 
+use dolomedes_fetch::Fetched;
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion};
-use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::{ChangeBy, clock::Clock};
 use dolomedes_rules::{Content, ContentFormat, NaiveDate, Problem};
 use dolomedes_sink::sink::{Catalog, ColumnTypes};

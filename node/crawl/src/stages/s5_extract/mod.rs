@@ -7,8 +7,8 @@ pub(crate) mod outline;
 pub(crate) mod page;
 
 use dolomedes_document::scan::{ContentType, DocumentKind};
+use dolomedes_fetch::{Cut, Fetched};
 use dolomedes_items::Output;
-use dolomedes_netproto::fetch::{Cut, Fetched};
 use dolomedes_sink::record::UrlOutcome;
 
 use self::page::{Parsed, RuleResults, parse_response};

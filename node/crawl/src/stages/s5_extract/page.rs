@@ -15,7 +15,7 @@ use dolomedes_document::{
     trap,
     url::{AsWritten as _, action, canonical::doubtful_session_id, host_key, route},
 };
-use dolomedes_netproto::fetch::Fetched;
+use dolomedes_fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Follow, Planned, RuleSet};
 use dolomedes_sink::record::{LinkIds, PageRecord, RobotsFlags, SkipReason};

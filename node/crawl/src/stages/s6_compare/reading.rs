@@ -1,7 +1,7 @@
 //! What is remembered of a body, and when that spares the next visit its work. A core.
 
+use dolomedes_fetch::Fetched;
 use dolomedes_items::{Missed, Output, RuleVersion};
-use dolomedes_netproto::fetch::Fetched;
 use dolomedes_sink::record::PageRecord;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

@@ -1,7 +1,7 @@
 //! Chooses the bodies that a [`Preset`] stores.
 
 use bytes::Bytes;
-use dolomedes_netproto::fetch::Fetched;
+use dolomedes_fetch::Fetched;
 use dolomedes_sink::record::{StoredFile, UrlOutcome};
 use url::Url;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dolomedes_document::url::AsWritten as _;
+use dolomedes_fetch::Fetched;
 use dolomedes_items::Held;
-use dolomedes_netproto::fetch::Fetched;
 use dolomedes_options::redact;
 use dolomedes_raft::command::NewMessage;
 use dolomedes_rules::{Download, Planned, Request};

@@ -1,7 +1,7 @@
 //! Turns the draft of a visit into its spool record and its outcome in the frontier.
 
 use bytes::Bytes;
-use dolomedes_netproto::fetch::Cut;
+use dolomedes_fetch::Cut;
 use dolomedes_raft::command::{
     NewMessage, Outcome, QueueId,
     shards::slot_of,

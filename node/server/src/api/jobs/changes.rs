@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dolomedes_crawl::config::difference::{Difference, without};
-use dolomedes_raft::{command::QueueState, group::Group, machine::read::QueueInfo};
-use dolomedes_rpc::ext::{
+use dolomedes_netproto::wire::ext::{
     ChangeJobReply, ChangeJobRequest, OptionDifference, job_changes_client::JobChangesClient,
     job_changes_server::JobChanges,
 };
+use dolomedes_raft::{command::QueueState, group::Group, machine::read::QueueInfo};
 use tokio::{sync::Mutex, time::timeout};
 use tonic::{Request, Status};
 

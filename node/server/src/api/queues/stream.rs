@@ -2,9 +2,11 @@
 
 use std::{future::ready, pin::Pin, sync::Arc, time::Duration};
 
-use dolomedes_netproto::wire::v1::{self, consume_reply::Reply, consume_request::Request as Ask};
+use dolomedes_netproto::{
+    call,
+    wire::v1::{self, consume_reply::Reply, consume_request::Request as Ask},
+};
 use dolomedes_raft::group::Group;
-use dolomedes_rpc::call;
 use futures_util::{
     Stream, StreamExt as _,
     stream::{self, once},

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use dolomedes_netproto::wire::{
-    Client, ClientError,
-    v1::{self, copies_client::CopiesClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client, ClientError,
+        v1::{self, copies_client::CopiesClient},
+    },
 };
-use dolomedes_rpc::call;
 
 use super::{
     plan::{View, holder},

@@ -3,12 +3,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
-use dolomedes_netproto::wire::{
-    Client, ClientError,
-    v1::{self, problems_client::ProblemsClient, records_client::RecordsClient},
+use dolomedes_netproto::{
+    call,
+    wire::{
+        Client, ClientError,
+        v1::{self, problems_client::ProblemsClient, records_client::RecordsClient},
+    },
 };
 use dolomedes_raft::cluster::worker::is_worker;
-use dolomedes_rpc::call;
 use dolomedes_server::{
     jobs::job_of,
     results::copies::{list, plan::View},

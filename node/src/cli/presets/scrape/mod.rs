@@ -10,10 +10,9 @@ use dolomedes_crawl::{
     crawl::{Scraper, SinglePage, failure_kind},
     seeds::{SeedLine, SeedReader},
 };
-use dolomedes_document::outline;
-use dolomedes_document::url::AsWritten as _;
+use dolomedes_document::{outline, url::AsWritten as _};
+use dolomedes_fetch::FailureKind;
 use dolomedes_items::RuleVersion;
-use dolomedes_netproto::fetch::FailureKind;
 use dolomedes_options::{CrawlOptions, redact};
 use dolomedes_rules::Request;
 use url::Url;

@@ -1,7 +1,7 @@
 //! Takes the links in a response's headers.
 
 use dolomedes_document::url::AsWritten as _;
-use dolomedes_netproto::fetch::link_header;
+use dolomedes_fetch::link_header;
 use http::{HeaderMap, header};
 use url::Url;
 

@@ -51,7 +51,7 @@ impl Connection {
                 return Self::log_in(Box::new(socket), &hello).await;
             }
             waking.set(host.to_ascii_lowercase().ends_with(CLOUD_DOMAIN));
-            let config = dolomedes_netproto::fetch::tls_config((!ca.is_empty()).then_some(ca))?;
+            let config = dolomedes_fetch::tls_config((!ca.is_empty()).then_some(ca))?;
             let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
             let secured = connector.connect(ServerName::try_from(host.to_owned())?, socket).await;
             let secured = secured.context("TLS failed; check the port, or pass --ca-file")?;

@@ -23,7 +23,7 @@ pub(super) fn config(server: &Server, ca: &[u8]) -> anyhow::Result<ClientConfig>
     let roots =
         [ca, b"\n", server.root_file.as_deref().map(read).transpose()?.unwrap_or_default().as_bytes()]
             .concat();
-    let mut config = dolomedes_netproto::fetch::tls_config((roots.len() > 1).then_some(&roots))?;
+    let mut config = dolomedes_fetch::tls_config((roots.len() > 1).then_some(&roots))?;
     config.alpn_protocols = vec![b"postgresql".to_vec()];
     let provider = config.crypto_provider().clone();
     if server.security == Security::Preferred {
