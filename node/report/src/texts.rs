@@ -7,8 +7,11 @@ use dolomedes_document::{
     url::AsWritten as _,
 };
 use dolomedes_fetch::{Limits, decode_body};
+use dolomedes_page::{
+    content::{Content, ContentFormat},
+    document::Page,
+};
 use dolomedes_results::Record;
-use dolomedes_rules::{Content, ContentFormat, Page, extract};
 use dolomedes_sink::{
     archive::{MAX_BODY, Reader},
     record::blake3_digest,
@@ -84,5 +87,5 @@ impl Texts {
 }
 
 fn of_html(page: &Page<'_>) -> Option<u64> {
-    simhash::of(&extract(page, None, Some(Content { format: ContentFormat::Text, main: true })).content?)
+    simhash::of(&dolomedes_page::content::of(page, Content { format: ContentFormat::Text, main: true }).0?)
 }

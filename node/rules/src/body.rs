@@ -8,15 +8,16 @@ use std::{
 };
 
 use dolomedes_document::scan::{CharsetHints, decode};
+use dolomedes_page::document::Converted;
 use flate2::read::MultiGzDecoder;
 use serde_json::{Map, Value};
 
 pub(crate) use self::csv::{read_csv, tidy_csv};
-use crate::{
+use dolomedes_page::{
     document::{Format, Page},
-    output::string_size,
     pattern::Regex,
-    yaml::unknown,
+    size::string_size,
+    spelling::unknown,
 };
 
 /// Bytes of what is unpacked, and of the JSON that it becomes.
@@ -27,7 +28,7 @@ const TOO_LARGE: &str = "the body has over 64 MiB when it is unpacked and conver
 const NAMES_SHOWN: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Syntax {
+pub enum Syntax {
     Html,
     Xml,
     Json,
@@ -61,20 +62,10 @@ impl Syntax {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
+pub struct Reading {
     pub syntax: Syntax,
     /// Matches the names of the files to take from a ZIP archive.
     pub unzip: Option<Regex>,
-}
-
-/// A converted body. A script is left as it is.
-#[derive(Default)]
-pub(crate) struct Converted {
-    pub text: String,
-    /// Whether bytes were invalid in its charset.
-    pub is_garbled: bool,
-    /// What is missing.
-    pub note: Option<String>,
 }
 
 impl Reading {

@@ -3,6 +3,10 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use dolomedes_document::url::AsWritten as _;
+use dolomedes_page::{
+    document::{Node, Page},
+    size::json_size,
+};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor},
@@ -11,11 +15,9 @@ use serde_json::{Map, Value};
 use url::Url;
 
 use super::{
-    Data, ListingPage, Page, Planned, Request, RuleSet,
-    document::Node,
+    Data, ListingPage, Planned, Request, RuleSet,
     evaluate::{Evaluator, Found},
     fields::{Members, Outcome},
-    output::json_size,
     request::{MAX_CARRIED, MAX_HEADERS, form, is_settable_header, plan::crawlable},
     rule::Rule,
     template::Variables,

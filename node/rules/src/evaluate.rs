@@ -2,20 +2,25 @@
 
 use chrono::NaiveDate;
 use dolomedes_document::url::action;
+use dolomedes_page::{
+    content::{self, Content},
+    document::{Converted, Document, Format, Node, Page, Storage},
+    metadata::Metadata,
+    problem::Problem,
+    select::{Flow, Headers},
+    size::string_size,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Answer, Content, Data, Ending, Extraction, Follow, Headers, Item, Metadata, Problem, RuleCounts, RuleSet,
-    body::{Converted, Reading, Syntax},
-    content,
-    document::{Document, Format, Node, Page, Storage},
+    Answer, Data, Ending, Extraction, Follow, Item, RuleCounts, RuleSet,
+    body::{Reading, Syntax},
     fields::{Members, Outcome, without_helpers},
     follow::Requests,
-    output::{Results, UNDECODABLE, string_size},
+    output::{Results, UNDECODABLE},
     paging::{link_hashes, selected_hash},
     request::{Planned, Request, start::globals},
     rule::{Rule, Source},
-    select::Flow,
     template::{Template, Variables},
 };
 

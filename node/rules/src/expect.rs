@@ -1,9 +1,11 @@
 //! `expect`: what a rule says about its pages, and about the items of a round.
 
-use super::{Extract, RuleSet, document::Format, rule::Source};
+use dolomedes_page::{document::Format, typed::Extract};
+
+use super::{RuleSet, rule::Source};
 
 #[derive(Debug, Default)]
-pub(super) struct Expect {
+pub struct Expect {
     /// Every valid page has a match.
     pub page: Vec<Source>,
     /// Where a listing states its number of entries.

@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
+use dolomedes_page::{
+    convert::{Conversion, Type},
+    document::Node,
+    json::Json,
+    select::{Flow, Visit, visit_all},
+    size::{json_size, string_size},
+    values::{CONVERSION_STEPS, Reader},
+};
 use serde_json::Value;
 
 use super::{
     Data, FieldError,
-    convert::{Conversion, Type},
-    document::Node,
     evaluate::Evaluator,
-    json::Json,
-    output::{json_size, string_size},
     rule::{Field, Source},
-    select::{Flow, Visit, visit_all},
     template::{Template, Variables},
-    values::{CONVERSION_STEPS, Reader},
 };
 
 /// Output bytes for the punctuation around a value and a name.
@@ -211,7 +213,7 @@ impl<'a> Evaluator<'a> {
         if field.conversion.kind != Some(Type::Number) || source.regex.is_some() {
             return None;
         }
-        let reading = crate::reading::Reading::without(
+        let reading = dolomedes_page::reading::Reading::without(
             &["del", "s", "strike"],
             self.document.as_html(node)?,
             &self.document.work,

@@ -2,21 +2,27 @@
 
 use std::collections::HashMap;
 
+use dolomedes_page::{
+    convert::Type,
+    document::{Document, Node},
+    select::Flow,
+    values::Reader,
+};
 use prost::Message as _;
 use serde_json::Value;
 use url::Url;
 
-use super::Follow;
-use super::convert::Type;
-use super::document::{Document, Node};
-use super::evaluate::Evaluator;
-use super::request::Planned;
-use super::request::form::Form;
-use super::request::plan::{Context, crawlable};
-use super::rule::{Link, Rule, Source, Target};
-use super::select::Flow;
-use super::template::Variables;
-use super::values::Reader;
+use super::{
+    Follow,
+    evaluate::Evaluator,
+    request::{
+        Planned,
+        form::Form,
+        plan::{Context, crawlable},
+    },
+    rule::{Link, Rule, Source, Target},
+    template::Variables,
+};
 
 /// Requests in the order of their discovery, each once and with its highest priority.
 #[derive(Default)]

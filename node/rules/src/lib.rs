@@ -1,4 +1,4 @@
-//! Data extraction: rule files, selectors and page content. `docs/extraction.md` is the user's reference.
+//! Rule files: what they say, and the items, links and requests that they give on a page. `docs/extraction.md` is the user's reference.
 //!
 //! [`RuleSet::parse`] compiles a rule file and [`extract`] applies it to a page. Both are pure. Extraction is
 //! CPU-bound and needs a thread with an 8 MiB stack.
@@ -9,67 +9,46 @@
 
 mod body;
 pub mod bound;
-mod budget;
 mod call;
-mod compile;
-mod content;
-mod convert;
-mod declared;
-mod document;
-mod draft;
-mod embedded;
+pub mod compile;
 mod evaluate;
 mod expect;
 mod fields;
-mod file_kind;
 mod follow;
-mod html;
-mod json;
 mod listing;
-mod metadata;
 mod output;
 mod paging;
-mod pattern;
-mod reading;
 mod render;
 mod request;
-mod rule;
+pub mod rule;
 pub mod secrets;
-mod select;
-mod shown;
 mod template;
-mod typed;
 mod types;
-mod values;
-pub mod xpath;
-mod yaml;
+pub mod yaml;
 
 #[cfg(test)]
 mod tests;
 
 pub use call::{Answer, Asked, Call, DEFAULT_HANDLER, MAX_COUNTED_FIELDS, Object};
 pub use chrono::NaiveDate;
-pub use content::{Content, ContentFormat, cleaned, filter, script_digits, tables};
-pub use document::Page;
-pub use draft::{
-    repair::{Repair, Sample, repair},
-    spider::{Draft, Tried},
+pub use dolomedes_page::{
+    content::{Content, ContentFormat, cleaned, filter, script_digits, tables},
+    document::Page,
+    file_kind::FileKind,
+    metadata::Metadata,
+    problem::Problem,
+    select::{CssSelector, Headers},
+    typed::{Extract, ValueType},
+    xpath,
 };
 pub use evaluate::{Visit, extract, extract_response, extract_visit};
 pub use expect::{Bounds, Profile};
-pub use file_kind::FileKind;
 pub use listing::{Ending, Layout, ListingPage};
-pub use metadata::Metadata;
-pub use output::{Data, Extraction, FieldError, Follow, Item, Problem, Results, RuleCounts, UNDECODABLE};
+pub use output::{Data, Extraction, FieldError, Follow, Item, Results, RuleCounts, UNDECODABLE};
 pub use render::{RenderMode, Rendering, Step, append_reply};
-pub use request::{
-    Download, Planned, Request, RequestRecord,
-    form::{CssSelector, Form},
-};
+pub use request::{Download, Planned, Request, RequestRecord, form::Form};
 pub use rule::{EXTRACTION_THREAD, RuleSet, STACK_BYTES};
-pub use select::Headers;
-pub use typed::Extract;
-pub use types::{FieldType, ItemTypes, ValueType};
+pub use types::{FieldType, ItemTypes};
 pub use yaml::{MAX_FILE, RuleError};
 
 /// The JSON Schema of a rule file.

@@ -2,17 +2,19 @@
 
 use std::collections::{HashMap, HashSet};
 
+use dolomedes_page::{
+    document::{Format, Node},
+    html::attribute,
+    json::{Json, has_list},
+    select::Flow,
+};
 use ego_tree::NodeRef;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    document::{Format, Node},
     evaluate::Evaluator,
-    html::attribute,
-    json::{Json, has_list},
     rule::{Rule, Source},
-    select::Flow,
 };
 
 /// The elements in [`Layout::frame`].

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use dolomedes_page::{metadata::Metadata, problem::Problem};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use url::Url;
 
-use super::{ListingPage, Metadata, Planned};
+use super::{ListingPage, Planned};
 
 /// The error of a field with bytes that are invalid in the page's encoding.
 pub const UNDECODABLE: &str = "it has bytes that are invalid in the page's charset";
@@ -36,43 +37,6 @@ pub struct Results {
     pub left_out: Vec<u32>,
     /// Whether a rule has used the response's headers, or the day.
     pub depends_on_headers: bool,
-}
-
-/// The kind of a diagnostic of an extraction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Problem {
-    /// A rule failed, or does not fit the page.
-    Rule,
-    /// The page is unreadable, or exceeds a limit.
-    Document,
-    /// The page is not what its rule or listing expects. Another attempt may get the right one.
-    Unexpected,
-    /// The results have text that could not be decoded. Nothing is missing.
-    Encoding,
-    /// Optional markup is invalid, as it is for every reader.
-    Markup,
-    /// A field of an item has an error.
-    Field,
-    /// Items may be missing for a reason that the caller reports, such as a body that was cut.
-    Partial,
-    /// A rule probably does not do what its author wants.
-    Advice,
-    /// A fact about the content that is no loss.
-    Remark,
-}
-
-impl Problem {
-    /// Whether the page may have items or links that the results lack.
-    pub fn hides_content(self) -> bool {
-        matches!(self, Self::Rule | Self::Document | Self::Unexpected | Self::Partial)
-    }
-
-    /// The texts that belong in [`Extraction::notes`], and in the saved cases of `rules test`.
-    pub fn notes(problems: &[(Self, String)]) -> Vec<String> {
-        let notes =
-            problems.iter().filter(|(problem, _)| problem.hides_content() || *problem == Self::Markup);
-        notes.map(|(_, text)| text.clone()).collect()
-    }
 }
 
 /// Everything extracted from one page.
@@ -182,33 +146,4 @@ pub struct RuleCounts {
     pub missing_required: u64,
     /// Items with any error.
     pub errors: u64,
-}
-
-/// An upper bound on the length of `value` as JSON.
-pub(super) fn json_size(value: &Value) -> usize {
-    match value {
-        Value::Null | Value::Bool(_) => 5,
-        Value::Number(_) => 24,
-        Value::String(text) => string_size(text),
-        Value::Array(values) => 2 + values.iter().map(|value| json_size(value) + 1).sum::<usize>(),
-        // The surcharge bounds memory, since even a small map allocates a whole B-tree node.
-        Value::Object(map) => {
-            64 + map.iter().map(|(key, value)| string_size(key) + json_size(value) + 2).sum::<usize>()
-        }
-    }
-}
-
-pub(super) fn string_size(text: &str) -> usize {
-    // Without an early exit, this loop is vectorized.
-    let has_escapes =
-        text.bytes().fold(false, |any, byte| any | (byte < 0x20) | (byte == b'"') | (byte == b'\\'));
-    2 + if has_escapes { text.bytes().map(escaped_size).sum() } else { text.len() }
-}
-
-pub(super) fn escaped_size(byte: u8) -> usize {
-    match byte {
-        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
-        ..0x20 => 6,
-        _ => 1,
-    }
 }

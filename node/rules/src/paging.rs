@@ -1,12 +1,12 @@
 //! Decides how a listing goes on after a page.
 
 use dolomedes_document::url::AsWritten as _;
+use dolomedes_page::{document::Node, problem::Problem};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Ending, ListingPage, Planned, Problem,
-    document::Node,
+    Ending, ListingPage, Planned,
     evaluate::{Evaluator, Found},
     fields::Members,
     request::paginate::{Counter, Next, Paging, Stated},

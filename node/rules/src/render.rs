@@ -2,9 +2,9 @@
 
 use std::{collections::HashMap, fmt, time::Duration};
 
+use dolomedes_page::document::{Format, Page};
 use serde::{Deserialize, Serialize};
 
-use super::document::{Format, Page};
 use super::{Extraction, Follow, Request, RuleError, RuleSet};
 
 /// The attribute of the `script` elements that hold replies. Its value is the reply's URL.

@@ -1,30 +1,40 @@
 //! Compiled rules, and which pages they apply to.
 
+#![expect(missing_docs, reason = "some names say it all")]
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use chrono::NaiveDate;
 use dolomedes_document::url::{AsWritten as _, pattern::any_spelling};
+use dolomedes_page::{
+    convert::{Conversion, Replacement},
+    document::{Format, Page},
+    json::Projection,
+    pattern::Regex,
+    select::Selector,
+    typed::Extract,
+};
 use serde_json::Value;
 use url::Url;
 
-use super::body::Reading;
-use super::convert::{Conversion, Replacement};
-use super::document::{Format, Page};
-use super::expect::Expect;
-use super::json::Projection;
-use super::pattern::Regex;
-use super::render::Rendering;
-use super::request::paginate::Paginate;
-use super::request::plan::{Parameter, Plan, UrlTemplate};
-use super::request::start::{ANY_DAY, Start, globals};
-use super::select::Selector;
-use super::template::Template;
-use super::{Call, Extract, Item, Planned, Request, RuleError, compile};
+use super::{
+    Call, Item, Planned, Request, RuleError,
+    body::Reading,
+    compile,
+    expect::Expect,
+    render::Rendering,
+    request::{
+        paginate::Paginate,
+        plan::{Parameter, Plan, UrlTemplate},
+        start::{ANY_DAY, Start, globals},
+    },
+    template::Template,
+};
 
 /// A validated rule file.
 #[derive(Debug)]
 pub struct RuleSet {
-    pub(super) rules: Vec<Rule>,
+    pub rules: Vec<Rule>,
     pub(super) start: Vec<Start>,
     /// The top-level `requests`, which follow those of `start`.
     pub(super) requests: Vec<Planned>,
@@ -209,7 +219,7 @@ impl RuleSet {
 }
 
 #[derive(Debug)]
-pub(super) struct Rule {
+pub struct Rule {
     pub name: String,
     pub filter: Filter,
     /// The function that finds its items and requests. Its `fields` then select from each of those items.
@@ -240,14 +250,14 @@ pub(super) struct Rule {
 
 /// A rule's `match`. An empty list accepts every page.
 #[derive(Debug, Default)]
-pub(super) struct Filter {
+pub struct Filter {
     pub urls: Vec<Regex>,
     pub hosts: Vec<String>,
     pub content_types: Vec<String>,
 }
 
 #[derive(Debug)]
-pub(super) struct Field {
+pub struct Field {
     pub name: Arc<str>,
     /// The dotted name for error messages.
     pub path: String,
@@ -273,7 +283,7 @@ pub(super) struct Field {
 
 /// One way to find a value.
 #[derive(Debug)]
-pub(super) struct Source {
+pub struct Source {
     pub selector: Box<dyn Selector>,
     pub regex: Option<Regex>,
     /// Whether its numbers have a decimal point, whatever the locale.
@@ -282,7 +292,7 @@ pub(super) struct Source {
 
 /// An entry of `follow`.
 #[derive(Debug)]
-pub(super) struct Link {
+pub struct Link {
     pub target: Target,
     pub plan: Plan,
     pub when: Option<Template>,
@@ -293,7 +303,7 @@ pub(super) struct Link {
 }
 
 #[derive(Debug)]
-pub(super) enum Target {
+pub enum Target {
     Links(Vec<Source>),
     /// The page's own request, with the selected value in a parameter.
     Cursor(Vec<Source>, Parameter),
@@ -340,7 +350,7 @@ impl Rule {
         self.keeps_failed && self.is_meant(request) && self.filter.accepts_url(url)
     }
 
-    pub(super) fn written_fields(&self) -> impl Iterator<Item = &Field> {
+    pub fn written_fields(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|field| field.emits)
     }
 
@@ -390,7 +400,7 @@ impl Field {
             || (self.sources.is_empty() && self.fields.iter().any(|field| field.reads(format)))
     }
 
-    pub(super) fn reads_headers(&self) -> bool {
+    pub fn reads_headers(&self) -> bool {
         self.sources.iter().any(|source| source.selector.reads_headers())
             || self.fields.iter().any(Self::reads_headers)
     }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use dolomedes_page::{convert::Type, typed::ValueType};
 use serde::{Deserialize, Serialize};
 
-use super::{RuleSet, convert::Type, rule::Field};
+use super::{RuleSet, rule::Field};
 
 /// The top-level fields of each rule that has any, by rule name.
 pub type ItemTypes = BTreeMap<String, Vec<FieldType>>;
@@ -18,20 +19,6 @@ pub struct FieldType {
     pub value: ValueType,
     /// Whether it holds a list of them.
     pub list: bool,
-}
-
-/// The type of a field's values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ValueType {
-    /// Also nested fields and fields without a type.
-    Text,
-    /// A number.
-    Number,
-    /// A date or a time.
-    Date,
-    /// True or false.
-    Boolean,
 }
 
 impl RuleSet {

@@ -1,8 +1,10 @@
 //! YAML values that know their position, so that every error in a rule file has a line and a column.
 
-use std::fmt;
-use std::ops::RangeInclusive;
+#![expect(missing_docs, reason = "some names say it all")]
 
+use std::{fmt, ops::RangeInclusive};
+
+use dolomedes_page::spelling::unknown;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_saphyr::{Location, Spanned};
@@ -43,7 +45,7 @@ pub(super) type Result<T> = std::result::Result<T, RuleError>;
 
 #[derive(serde::Deserialize)]
 #[serde(transparent)]
-pub(super) struct Yaml(Spanned<Shape>);
+pub struct Yaml(Spanned<Shape>);
 
 enum Shape {
     Scalar(Value),
@@ -52,7 +54,7 @@ enum Shape {
 }
 
 impl Yaml {
-    pub(super) fn parse(text: &str) -> Result<Self> {
+    pub fn parse(text: &str) -> Result<Self> {
         if text.len() > MAX_FILE {
             return Err(RuleError::of_file("the rule file is larger than 256 KiB; remove some rules"));
         }
@@ -89,28 +91,28 @@ impl Yaml {
     }
 
     /// The entries of a mapping; none for any other value.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&str, &Yaml)> {
+    pub fn entries(&self) -> impl Iterator<Item = (&str, &Yaml)> {
         let entries = if let Shape::Map(entries) = &self.0.value { entries.as_slice() } else { &[] };
         entries.iter().map(|(key, value)| (key.value.as_str(), value))
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&Yaml> {
+    pub fn get(&self, key: &str) -> Option<&Yaml> {
         self.entries().find(|(name, _)| *name == key).map(|(_, value)| value)
     }
 
     /// The line and column of a key of a mapping, from 1.
-    pub(super) fn key_position(&self, key: &str) -> Option<(usize, usize)> {
+    pub fn key_position(&self, key: &str) -> Option<(usize, usize)> {
         let Shape::Map(entries) = &self.0.value else { return None };
         let at = entries.iter().find(|(name, _)| name.value == key)?.0.referenced;
         Some((usize::try_from(at.line()).ok()?.max(1), usize::try_from(at.column()).ok()?.max(1)))
     }
 
-    pub(super) fn is_list(&self) -> bool {
+    pub fn is_list(&self) -> bool {
         matches!(self.0.value, Shape::List(_))
     }
 
     /// The entries of a list. A single value counts as a list of one.
-    pub(super) fn list(&self) -> Result<&[Yaml]> {
+    pub fn list(&self) -> Result<&[Yaml]> {
         match &self.0.value {
             Shape::List(values) if values.is_empty() => Err(self.error("the list is empty; add an entry")),
             Shape::List(values) => Ok(values),
@@ -118,7 +120,7 @@ impl Yaml {
         }
     }
 
-    pub(super) fn list_at(&self, key: &str) -> Result<&[Yaml]> {
+    pub fn list_at(&self, key: &str) -> Result<&[Yaml]> {
         self.get(key).map_or(Ok(&[]), Yaml::list)
     }
 
@@ -177,26 +179,12 @@ impl Yaml {
         self.get(key).map(integer).transpose()
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub fn json(&self) -> Value {
         match &self.0.value {
             Shape::Scalar(value) => value.clone(),
             Shape::List(values) => values.iter().map(Yaml::json).collect(),
             Shape::Map(_) => self.entries().map(|(key, value)| (key, value.json())).collect(),
         }
-    }
-}
-
-/// The message for a word that is not among the `known` ones.
-pub(super) fn unknown(what: &str, word: &str, known: &[&str]) -> String {
-    let word: String = word.chars().take(60).collect();
-    let nearest = known
-        .iter()
-        .map(|name| (strsim::jaro_winkler(name, &word.to_lowercase()), name))
-        .filter(|(similarity, _)| *similarity > 0.8)
-        .max_by(|a, b| a.0.total_cmp(&b.0));
-    match nearest {
-        Some((_, name)) => format!("unknown {what} `{word}`; did you mean `{name}`?"),
-        None => format!("unknown {what} `{word}`; use one of: {}", known.join(", ")),
     }
 }
 
@@ -215,7 +203,7 @@ impl<'de> Visitor<'de> for ShapeVisitor {
         formatter.write_str("a YAML value")
     }
 
-    super::json::visit_scalars!(Shape::Scalar);
+    dolomedes_page::json::visit_scalars!(Shape::Scalar);
 
     // As in JSON, an integer of more than 64 bits is a float.
     fn visit_i128<E>(self, value: i128) -> std::result::Result<Shape, E> {

@@ -7,7 +7,10 @@ mod slides;
 use chrono::DateTime;
 use dolomedes_document::scan::ContentType;
 use dolomedes_items::documents::{Reply, Request};
-use dolomedes_rules::{Content, ContentFormat, Page};
+use dolomedes_page::{
+    content::{Content, ContentFormat},
+    document::Page,
+};
 use undoc::OoxmlContainer;
 
 const ONLY_IMAGES: &str = "the document has only images; it is probably a scan, which needs OCR";
@@ -27,16 +30,14 @@ pub(super) fn parse(file: &[u8], request: Request) -> anyhow::Result<Reply> {
     let content_type = ContentType::parse("text/html; charset=utf-8");
     let page =
         Page { url: &"about:blank".parse()?, content_type: content_type.as_ref(), body: html.as_bytes() };
-    let extracted = dolomedes_rules::extract(&page, None, Some(Content { format, main: false }));
-    notes.extend(extracted.notes);
-    if extracted.content.as_deref() == Some("")
-        && parts.list_files().iter().any(|name| name.contains("/media/"))
-    {
+    let (content, content_notes) = dolomedes_page::content::of(&page, Content { format, main: false });
+    notes.extend(content_notes);
+    if content.as_deref() == Some("") && parts.list_files().iter().any(|name| name.contains("/media/")) {
         notes.push(ONLY_IMAGES.to_owned());
         notes.dedup();
     }
     Ok(Reply {
-        content: extracted.content,
+        content,
         notes,
         title: properties.title,
         subject: properties.subject.or(properties.description),

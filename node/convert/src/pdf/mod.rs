@@ -12,7 +12,7 @@ mod table;
 use std::collections::BTreeMap;
 
 use dolomedes_items::documents::{Reply, Request};
-use dolomedes_rules::Metadata;
+use dolomedes_page::metadata::Metadata;
 use lopdf::Document;
 use pdf_inspector::{PdfOptions, ScanStrategy, TextItem, types::ItemType};
 

@@ -1,9 +1,11 @@
 //! Compiles a rule's `expect`.
 
+use dolomedes_page::spelling::unknown;
+
 use super::{Scope, non_empty};
 use crate::{
     expect::Expect,
-    yaml::{Result, Yaml, unknown},
+    yaml::{Result, Yaml},
 };
 
 impl Scope {

@@ -1,13 +1,15 @@
 //! Compiles the fields of a rule with `extract`.
 
+use dolomedes_page::{
+    convert::{Conversion, Type},
+    select::Typed,
+    typed::{Column, Extract, Presence, ValueType},
+};
+
 use super::{SOURCE_KEYS, Scope, forbid};
 use crate::{
-    ValueType,
-    convert::{Conversion, Type},
     expect::Bounds,
     rule::{Field, Source},
-    select::Typed,
-    typed::{Column, Extract, Presence},
     yaml::{Result, Yaml},
 };
 

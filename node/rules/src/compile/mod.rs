@@ -8,9 +8,11 @@ mod rendering;
 mod requests;
 mod start;
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use dolomedes_document::url::pattern::generalize;
 
@@ -18,22 +20,24 @@ pub(crate) use self::rendering::step;
 use super::RuleError;
 use super::body::{Reading, Syntax};
 use super::bound::Bound;
-use super::convert::{Conversion, Locale, Replacement, Type, Year, date_format};
-use super::document::Format;
 use super::fields::THEN_MAKES_URL;
-use super::json::Projection;
-use super::pattern::Patterns;
 use super::render::reply_selector;
 use super::rule::{Field, Filter, Link, Rule, RuleSet, Source};
-use super::select::{
+use super::template::Template;
+use super::yaml::{Result, Yaml};
+use dolomedes_page::convert::{Conversion, Locale, Replacement, Type, Year, date_format};
+use dolomedes_page::document::Format;
+use dolomedes_page::json::Projection;
+use dolomedes_page::pattern::Patterns;
+use dolomedes_page::select::{
     Attribute, Css, EmbeddedJson, Header, Inside, JsonLd, JsonPath, Selector, skips_tbody, unfiltered,
 };
-use super::template::Template;
-use super::typed::{self, Extract};
-use super::xpath::XPath;
-use super::yaml::{Result, Yaml, unknown};
+use dolomedes_page::spelling::unknown;
+use dolomedes_page::typed::{self, Extract};
+use dolomedes_page::xpath::XPath;
 
-pub(crate) const SOURCE_KEYS: &[&str] =
+/// The keys that say where a value comes from.
+pub const SOURCE_KEYS: &[&str] =
     &["css", "xpath", "json", "json-ld", "reply", "header", "rel", "attr", "regex", "inside"];
 const FIELD_KEYS: &[&str] = &[
     "type", "all", "required", "default", "trim", "locale", "format", "fields", "template", "then",

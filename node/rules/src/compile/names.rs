@@ -1,11 +1,15 @@
 //! The names that a file uses: variables in templates, carried values and rules.
 
+use dolomedes_page::spelling::unknown;
+
 use super::{Findings, Scope};
-use crate::RuleError;
-use crate::request::start::Start;
-use crate::rule::{Link, Rule, Target};
-use crate::template::Template;
-use crate::yaml::{Result, Yaml, unknown};
+use crate::{
+    RuleError,
+    request::start::Start,
+    rule::{Link, Rule, Target},
+    template::Template,
+    yaml::{Result, Yaml},
+};
 
 impl Scope {
     pub(super) fn with_names(&self, names: &[String]) -> Self {

@@ -1,11 +1,13 @@
 //! Compiles a rule's `render` and `steps`.
 
+use dolomedes_page::select::Css;
 use serde_json::Value;
 
 use super::Scope;
-use crate::render::{RenderMode, Rendering, Step};
-use crate::select::Css;
-use crate::yaml::{Result, Yaml};
+use crate::{
+    render::{RenderMode, Rendering, Step},
+    yaml::{Result, Yaml},
+};
 
 const MAX_STEPS: usize = 50;
 const MAX_SLEEP: std::time::Duration = std::time::Duration::from_secs(60);

@@ -1,11 +1,17 @@
 //! Validates `follow` and `paginate`.
 
+use dolomedes_page::spelling::unknown;
+
 use super::{Scope, forbid, non_empty};
-use crate::request::paginate::{Counter, Paginate};
-use crate::request::plan::{Parameter, Plan, Tree, UrlTemplate};
-use crate::rule::{Link, Target};
-use crate::template::{Template, leading_expression};
-use crate::yaml::{Result, Yaml, unknown};
+use crate::{
+    request::{
+        paginate::{Counter, Paginate},
+        plan::{Parameter, Plan, Tree, UrlTemplate},
+    },
+    rule::{Link, Target},
+    template::{Template, leading_expression},
+    yaml::{Result, Yaml},
+};
 
 pub(super) const PLAN_KEYS: &[&str] = &["method", "headers", "form", "json", "rule", "priority"];
 const METHODS: &[&str] = &["GET", "POST", "PUT", "PATCH"];

@@ -1,5 +1,6 @@
 //! Validates `start` and `args`.
 
+use dolomedes_page::{budget::Budget, json::memory_size, spelling::unknown};
 use prost::Message as _;
 use serde_json::{Map, Value};
 
@@ -7,15 +8,13 @@ use super::{Scope, forbid, requests::PLAN_KEYS};
 use crate::{
     body::{read_csv, tidy_csv},
     bound::Bound,
-    budget::Budget,
-    json::memory_size,
     request::{
         plan::Plan,
         start::{ANY_DAY, MAX_REQUESTS, Start, TOO_MANY, globals},
         values::{End, Step, Values},
     },
     template::{Template, Variables},
-    yaml::{Result, Yaml, unknown},
+    yaml::{Result, Yaml},
 };
 
 const MAX_START_BYTES: usize = 256 << 20;

@@ -3,12 +3,13 @@
 
 use std::collections::HashMap;
 
+use dolomedes_page::{
+    budget::Budget,
+    content::tag,
+    html::{FormRange, attribute},
+    values::collapse_whitespace,
+};
 use ego_tree::NodeRef;
-
-use crate::budget::Budget;
-use crate::content::tag;
-use crate::html::{FormRange, attribute};
-use crate::values::collapse_whitespace;
 
 /// Of a form's default values. That is more than can be sent, because a rule may replace some.
 const MAX_BYTES: usize = 4 << 20;

@@ -2,13 +2,15 @@
 
 use std::borrow::Cow;
 
+use dolomedes_page::{
+    document::{Document, Format, Node, Page, Storage},
+    html::attribute,
+    select::{CssSelector, Flow, Selector as _},
+};
 use encoding_rs::Encoding;
 use url::{Url, form_urlencoded};
 
 use super::controls::{self, input_type, is_submit};
-use crate::document::{Document, Format, Node, Page, Storage};
-use crate::html::attribute;
-use crate::select::{Css, Flow, Selector as _};
 
 /// Forms that are examined when a page is searched for one.
 const MAX_FORMS: usize = 32;
@@ -24,26 +26,6 @@ pub struct Form {
     pub(crate) is_multipart: bool,
     pub(crate) fields: Vec<(String, String)>,
     pub(crate) encoding: &'static Encoding,
-}
-
-/// A compiled CSS selector, for checks outside a rule file.
-#[derive(Debug)]
-pub struct CssSelector(pub(crate) Css);
-
-impl CssSelector {
-    /// Compiles a selector.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        Css::compile(text).map(Self)
-    }
-
-    /// Whether the page has such an element.
-    pub fn matches(&self, page: &Page<'_>) -> bool {
-        let storage = Storage::default();
-        let document = Document::new(*page, &storage);
-        document.format == Format::Html
-            && self.0.select(&document, &Node::Html(document.html().tree.root()), &mut |_| Ok(Flow::Stop))
-                == Ok(Flow::Stop)
-    }
 }
 
 impl Form {

@@ -1,6 +1,7 @@
 //! `paginate`: requests further pages until the site says that there are none, or one has nothing new.
 
 use dolomedes_document::url::AsWritten as _;
+use dolomedes_page::select::Headers;
 use serde_json::Value;
 
 use super::{
@@ -8,13 +9,13 @@ use super::{
     parameter::Parameter,
     plan::{Context, UrlTemplate, crawlable},
 };
-use crate::{Data, Ending, Headers, RuleSet, rule::Source, template::Variables};
+use crate::{Data, Ending, RuleSet, rule::Source, template::Variables};
 
 /// Hashes that are kept of one page.
 const MAX_HASHES: usize = 250;
 
 #[derive(Debug)]
-pub(crate) struct Paginate {
+pub struct Paginate {
     pub counter: Counter,
     pub start: i64,
     pub step: i64,
@@ -27,7 +28,7 @@ pub(crate) struct Paginate {
 }
 
 #[derive(Debug)]
-pub(crate) enum Counter {
+pub enum Counter {
     Parameter(Parameter),
     /// It sees the number as `page`.
     Url(UrlTemplate),

@@ -6,7 +6,7 @@ use url::{Url, form_urlencoded};
 use super::{Planned, Request, is_json};
 
 #[derive(Debug)]
-pub(crate) struct Parameter {
+pub struct Parameter {
     /// In a JSON body, a path with dots.
     pub name: String,
     /// `None`: in the body if there is one, unless the query has it.

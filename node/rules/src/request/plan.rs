@@ -1,17 +1,16 @@
 //! Fills the templates of a request with the values of an item or a page.
 
-use dolomedes_document::scan::resolve::MAX_URL;
-use dolomedes_document::url::AsWritten as _;
+use dolomedes_document::{scan::resolve::MAX_URL, url::AsWritten as _};
 use serde_json::{Map, Value};
 use url::Url;
 
 use super::form::{self, Form};
 pub(crate) use super::parameter::Parameter;
 use super::{MAX_CARRIED, MAX_HEADERS, Planned, Request};
-use crate::budget::Budget;
-use crate::output::json_size;
 use crate::template::{self, Template, Variables};
 use crate::{Data, secrets};
+use dolomedes_page::budget::Budget;
+use dolomedes_page::size::json_size;
 
 /// The values of one request while it is built. The limits on its body and headers are checked afterwards.
 const MAX_VALUE_BYTES: usize = 4 << 20;
@@ -40,7 +39,7 @@ fn missing(what: &str) -> String {
 
 /// A URL whose values are percent-encoded, except for a URL or path at its start.
 #[derive(Debug)]
-pub(crate) struct UrlTemplate {
+pub struct UrlTemplate {
     pub head: Option<Template>,
     pub rest: Option<Template>,
 }
@@ -85,7 +84,7 @@ fn scalar(value: &Value, what: &str) -> Result<String, String> {
 
 /// A JSON value whose strings are templates.
 #[derive(Debug)]
-pub(crate) enum Tree {
+pub enum Tree {
     Constant(Value),
     Template(Template),
     List(Vec<Tree>),
@@ -114,7 +113,7 @@ impl Tree {
 
 /// The keys of a `follow` or `start` entry other than its target.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub struct Plan {
     pub method: Option<String>,
     pub headers: Vec<(String, Tree)>,
     /// A list repeats the field, and null removes it.

@@ -1,19 +1,21 @@
 //! `start`: the first requests of a crawl, with one for each combination of the values in `for`.
 
-use std::borrow::Borrow;
-use std::sync::Arc;
+use std::{borrow::Borrow, sync::Arc};
 
 use chrono::NaiveDate;
+use dolomedes_page::{
+    budget::Budget,
+    json::{MAX_MEMORY, memory_size},
+};
 use serde_json::Value;
 use url::Url;
 
-use super::plan::{Context, Plan, UrlTemplate};
-use super::values::Values;
-use super::{Planned, Request};
-use crate::Data;
-use crate::budget::Budget;
-use crate::json::{MAX_MEMORY, memory_size};
-use crate::template::Variables;
+use super::{
+    Planned, Request,
+    plan::{Context, Plan, UrlTemplate},
+    values::Values,
+};
+use crate::{Data, template::Variables};
 
 pub(crate) const MAX_REQUESTS: usize = 100_000;
 pub(crate) const TOO_MANY: &str = "`start` has over 100,000 requests; split the crawl, or use --seeds";
@@ -35,7 +37,7 @@ impl Start {
     /// The work that all entries of a file may do.
     pub(crate) fn budget() -> Budget {
         Budget::new(
-            10 * crate::budget::MAX_WORK,
+            10 * dolomedes_page::budget::MAX_WORK,
             "the templates in `start` exceeded the work limit; simplify them, or split the crawl",
         )
     }

@@ -1,10 +1,9 @@
 //! The values of one variable of `for`.
 
 use chrono::{Days, Months, NaiveDate};
+use dolomedes_page::{budget::Budget, convert::json_number};
 use serde_json::Value;
 
-use crate::budget::Budget;
-use crate::convert::json_number;
 use crate::template::{Template, Variables};
 
 #[derive(Debug)]

@@ -9,17 +9,16 @@ pub(super) mod usage;
 
 use std::sync::{Arc, LazyLock};
 
-use minijinja::value::ValueKind;
-use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
+use dolomedes_page::{budget::Budget, convert::json_number, spelling::unknown};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, value::ValueKind};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use self::code::Code;
-use self::usage::{Path, Usage};
+use self::{
+    code::Code,
+    usage::{Path, Usage},
+};
 use super::Data;
-use super::budget::Budget;
-use super::convert::json_number;
-use super::yaml::unknown;
 
 /// For one evaluation: about as many instructions, or 64 times as many bytes. Up to half of it goes to the checks of [`guard`].
 const FUEL: u64 = 400_000;
@@ -111,7 +110,7 @@ impl<'v> Variables<'v> {
 }
 
 #[derive(Debug)]
-pub(super) struct Template {
+pub struct Template {
     program: Program,
     pub usage: Usage,
 }

@@ -8,7 +8,7 @@ use minijinja::{Environment, ErrorKind};
 pub(crate) type Path = Vec<String>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Usage {
+pub struct Usage {
     /// All that it reads.
     pub paths: Vec<Path>,
     /// The names that it defines itself, or that the engine does.

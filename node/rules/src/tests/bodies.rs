@@ -1,11 +1,14 @@
 //! No body or grid can exhaust the memory of the process that reads it, or keep it busy without end.
 
-use std::io::{Cursor, Write as _};
-use std::process::Command;
+use std::{
+    io::{Cursor, Write as _},
+    process::Command,
+};
+
+use dolomedes_page::content::ContentFormat;
 
 use super::*;
-use crate::bound::Bound;
-use crate::{Answer, ContentFormat, Request, Results, Visit, extract_visit};
+use crate::{Answer, Request, Results, Visit, bound::Bound, extract_visit};
 
 const ROWS: &str = "read: csv, each: {json: '$[*]'}, fields: {a: {json: $.a}}";
 

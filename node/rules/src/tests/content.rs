@@ -1,5 +1,6 @@
+use dolomedes_page::content::ContentFormat::{self, Html, Markdown, Text};
+
 use super::*;
-use crate::ContentFormat::{self, Html, Markdown, Text};
 
 fn content(format: ContentFormat, main: bool, page: &str) -> String {
     run(None, Some(Content { format, main }), HTML, page.as_bytes()).content.unwrap()

@@ -1,8 +1,11 @@
+use dolomedes_page::{
+    budget::{MAX_OUTPUT, MAX_WORK},
+    content::ContentFormat,
+    document::{Document, Node, Storage},
+    select::{Css, Flow, Selector},
+};
+
 use super::*;
-use crate::ContentFormat;
-use crate::budget::{MAX_OUTPUT, MAX_WORK};
-use crate::document::{Document, Node, Storage};
-use crate::select::{Css, Flow, Selector};
 
 #[test]
 fn html_is_truncated_at_a_limit() {

@@ -1,7 +1,6 @@
 mod bodies;
 mod bounds;
 mod content;
-mod draft;
 mod embedded;
 mod fields;
 mod files;
@@ -15,9 +14,10 @@ mod types;
 mod values;
 
 use dolomedes_document::scan::ContentType;
+use dolomedes_page::{content::Content, document::Page};
 use serde_json::{Value, json};
 
-use super::{Content, Extraction, Page, RuleSet, extract};
+use super::{Extraction, RuleSet, extract};
 
 const HTML: &str = "text/html";
 const JSON: &str = "application/json";

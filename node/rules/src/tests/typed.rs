@@ -8,7 +8,7 @@ fn read(rule: &str, url: &str, page: &str) -> Extraction {
     let rules = RuleSet::parse(&format!("rules: [{{name: r, {rule}}}]")).unwrap();
     let (url, content_type) = (url.parse().unwrap(), ContentType::parse("text/html; charset=utf-8"));
     let page = Page { url: &url, content_type: content_type.as_ref(), body: page.as_bytes() };
-    let content = Content { format: crate::ContentFormat::Markdown, main: true };
+    let content = Content { format: dolomedes_page::content::ContentFormat::Markdown, main: true };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(8 << 20);
         thread.spawn_scoped(scope, || extract(&page, Some(&rules), Some(content))).unwrap().join().unwrap()
@@ -461,7 +461,7 @@ fn a_rule_adds_replaces_and_adjusts_fields() {
 #[test]
 fn the_manual_names_every_field() {
     let manual = include_str!("../../../../docs/items.md");
-    for column in crate::Extract::parse("auto").unwrap().columns() {
+    for column in dolomedes_page::typed::Extract::parse("auto").unwrap().columns() {
         assert!(manual.contains(&format!("`{}`", column.name)), "{}", column.name);
     }
 }

@@ -1,7 +1,9 @@
 //! Operands, dates, replacements and JSON-LD.
 
+use chrono::NaiveDate;
+
 use super::*;
-use crate::{NaiveDate, Visit, extract_visit};
+use crate::{Visit, extract_visit};
 
 /// The value of the field `it` on a page, or its error.
 fn value(fields: &str, page: &str) -> Result<Value, String> {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use dolomedes_crawl::config::resolve;
+use dolomedes_draft::Draft;
 use dolomedes_items::{Input, on_pool};
 use dolomedes_options::{NetworkOptions, units};
-use dolomedes_rules::Draft;
 use serde_json::json;
 use url::Url;
 

@@ -13,10 +13,11 @@ use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_crawl::config::resolve;
 use dolomedes_document::url::AsWritten as _;
+use dolomedes_draft::Sample;
 use dolomedes_items::{Input, RuleVersion, on_pool};
 use dolomedes_options::{NetworkOptions, redact, units};
 use dolomedes_results::Lines;
-use dolomedes_rules::{Request, Sample, bound::Bound};
+use dolomedes_rules::{Request, bound::Bound};
 use serde_json::{Map, Value, json};
 use url::Url;
 
@@ -135,7 +136,7 @@ pub(super) async fn run(args: &RepairArgs, exit: &mut Exit) -> anyhow::Result<Re
     let text = version.text.clone();
     let repaired = on_pool(move || {
         let samples = fetched.iter().map(|(rule, input, items)| Sample { rule, page: input.page(), items });
-        dolomedes_rules::repair(&text, &samples.collect::<Vec<_>>())
+        dolomedes_draft::repair(&text, &samples.collect::<Vec<_>>())
     });
     let repaired =
         repaired.await.context("the repair failed with an internal error; please report these rules")?;

@@ -3,9 +3,9 @@
 use axum::Json;
 use bytes::Bytes;
 use dolomedes_crawl::crawl::Scrape;
+use dolomedes_draft::Draft;
 use dolomedes_items::{Input, RuleVersion};
 use dolomedes_netproto::wire::v1::{self, checkpoints_client::CheckpointsClient};
-use dolomedes_rules::Draft;
 use dolomedes_server::jobs::rules::{Checkpoints, Versions};
 use schemars::JsonSchema;
 use serde::Serialize;

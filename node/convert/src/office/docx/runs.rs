@@ -1,6 +1,6 @@
 //! The text of one paragraph, with its emphasis, links, fields and references to notes.
 
-use dolomedes_rules::script_digits;
+use dolomedes_page::content::script_digits;
 
 use super::{
     Writer, escape,
