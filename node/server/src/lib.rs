@@ -14,6 +14,7 @@ pub mod observe;
 pub mod results;
 pub mod rpc;
 pub mod scaling;
+mod service;
 pub mod snapshot;
 pub mod startup;
 pub mod supervisor;

@@ -7,11 +7,12 @@ use regex::Regex;
 /// From the bottom to the top.
 const CRAWL: &str = "politeness model frontier middleware config credentials seeds schedule status observe links \
     stages stages::s1_plan stages::s2_send stages::s3_judge stages::s4_render stages::s5_extract stages::s6_compare \
-    stages::s7_commit reconcile crawl post compat";
+    stages::s7_commit reconcile crawl post";
 const RESULTS: &str = "fault record state stored lines items retention";
 const RECRAWL: &str =
     "contents pass stock reach walk listings drift copy census absences item guard fate review";
-const SERVER: &str = "keys rpc health jobs results supervisor timetable snapshot scaling startup observe api";
+const SERVER: &str =
+    "keys service rpc health jobs results supervisor timetable snapshot scaling startup observe api";
 
 fn height(layers: &str, path: &str) -> Option<usize> {
     Vec::from_iter(layers.split(' '))

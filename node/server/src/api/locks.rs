@@ -12,12 +12,8 @@ use dolomedes_raft::{
 use tokio::time::Instant;
 use tonic::{Request, Status};
 
-use super::{
-    Answer, Api,
-    feed::{Feeds, LockEvent},
-    read, submit, there, unexpected,
-};
-use crate::rpc::deposed;
+use super::{Answer, Api, read, submit, there, unexpected};
+use crate::service::{Feeds, LockEvent, deposed};
 
 const DEFAULT_TTL_MS: u64 = 10_000;
 /// Longest wait of one Acquire.
@@ -113,7 +109,7 @@ pub(super) async fn acquire(
         }
         let news = tokio::select! {
             news = place.news() => news,
-            status = deposed(group) => return Err(status),
+            error = deposed(group) => return Err(error.into()),
             () = tokio::time::sleep_until(end) => LockEvent::Unknown,
         };
         match news {
@@ -133,5 +129,45 @@ pub(super) async fn acquire(
             LockEvent::Unknown if Instant::now() < end => {}
             LockEvent::Unknown => return Ok(v1::AcquireReply { fence: 0, holder: 0, in_line: true }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dolomedes_netproto::wire::v1::AcquireRequest;
+    use dolomedes_raft::{
+        command::{Command, Reply},
+        embedded::{Embedded, EmbeddedOptions},
+    };
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_lagging_feed_does_not_repeat_a_released_grant() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = EmbeddedOptions {
+            clock: Arc::new(|| 1_000),
+            group: Default::default(),
+            engine: Default::default(),
+        };
+        let node = Embedded::open(dir.path(), options).await.unwrap();
+        let (group, feeds) = (node.group(), Feeds::new());
+        let open = async || match group.submit(Command::OpenSession { ttl_ms: 60_000 }).await.unwrap() {
+            Reply::Session(session) => session,
+            other => panic!("{other:?}"),
+        };
+        let fence = async |session| {
+            let request = AcquireRequest { lock: "l".into(), session, wait: true, wait_ms: 200 };
+            acquire(&group, request, &feeds).await.unwrap().fence
+        };
+        let (first, second) = (open().await, open().await);
+        let released = fence(first).await;
+        group.submit(Command::Release { lock: "l".into(), session: first, fence: None }).await.unwrap();
+        assert!(fence(second).await > released);
+
+        let (granted, (events, _)) = tokio::join!(biased; fence(first), feeds.read_on(&group, 1));
+        assert_eq!((granted, events), (0, 3));
+        drop(group);
+        node.close().await.unwrap();
     }
 }

@@ -6,7 +6,6 @@ mod authority;
 mod cluster;
 pub mod describe;
 mod disk;
-mod feed;
 mod jobs;
 mod locks;
 mod monitor;
@@ -18,7 +17,6 @@ mod queues;
 mod records;
 mod registry;
 mod results;
-mod roles;
 mod routes;
 mod scaling;
 mod snapshots;
@@ -31,15 +29,16 @@ use dolomedes_options::clock::Clock;
 use dolomedes_raft::cluster::ClusterNode;
 use futures_util::future::BoxFuture;
 
-pub use self::{jobs::describe as describe_job, roles::Role};
+pub use self::jobs::describe as describe_job;
+pub use crate::service::Role;
 use crate::{
     jobs::{Catalog, Policy},
     keys::Authority,
     results::{Store, copies},
     rpc::{
-        Answer, FORWARDED, Forwarder, LEADER_TIMEOUT, failed, judge, pass_stream_on, read, refused, submit,
-        there, unexpected,
+        Answer, FORWARDED, Forwarder, failed, judge, pass_stream_on, read, refused, submit, there, unexpected,
     },
+    service::Wakes,
     supervisor::{Supervisor, Table},
     timetable::Timetable,
 };
@@ -56,7 +55,7 @@ pub struct Api {
     jobs: Arc<Catalog>,
     timetable: Arc<Timetable>,
     rpc: Arc<Forwarder>,
-    wakes: Arc<queues::Wakes>,
+    wakes: Arc<Wakes>,
     notices: Arc<jobs::notices::Work>,
     /// The cluster's CA; `None` in an insecure cluster.
     authority: Option<Arc<Authority>>,
@@ -89,7 +88,7 @@ impl Api {
         let store = Arc::new(Store::open(jobs.clone(), rpc.clone(), table.clone()));
         let supervisor = Arc::new(Supervisor::new(store.clone(), table, clock, policy));
         let timetable = Arc::new(Timetable::new(jobs.clone(), supervisor.clone()));
-        let wakes = Arc::new(queues::Wakes::new(crate::keys::random()?));
+        let wakes = Arc::new(Wakes::new(crate::keys::random()?));
         Ok(Self { node, supervisor, store, jobs, timetable, rpc, wakes, notices: Arc::default(), authority })
     }
 

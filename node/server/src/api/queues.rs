@@ -9,7 +9,6 @@ mod rows;
 mod rules;
 mod sharded;
 mod stream;
-mod wakes;
 
 use dolomedes_netproto::wire::v1::{self, queues_client::QueuesClient, queues_server::Queues};
 use dolomedes_raft::{
@@ -18,7 +17,6 @@ use dolomedes_raft::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-pub(super) use self::wakes::Wakes;
 use self::{
     names::{own_queue, queue_id},
     rows::MAX_ROWS,

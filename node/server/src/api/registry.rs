@@ -1,6 +1,6 @@
 //! The gRPC services for the registry and checkpoints, which are stored in group 0.
 
-use std::{pin::pin, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{
@@ -11,23 +11,19 @@ use dolomedes_raft::{
     cluster::META,
     command::{self, Command, Compare, Guard, RegistryOp, Reply},
     group::Group,
-    machine::read::{Events, Feed, KeyEntry, State},
+    machine::read::{Feed, KeyEntry, State},
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
-use super::{Answer, Api, feed::Feeds, page, read, submit, there, unexpected};
-use crate::rpc::deposed;
+use super::{Answer, Api, page, read, submit, there, unexpected};
+use crate::service::{Changes, Feeds, Watch};
 
 /// Maximum number of keys per page.
 const MAX_KEYS: u32 = 1_000;
 /// Maximum number of versions per page. Each may take 64 KiB or more.
 const MAX_VERSIONS: u32 = 100;
-/// Maximum changes per watch message. With values of 64 KiB, they still fit into 4 MiB.
-const MAX_CHANGES: usize = 60;
-/// A watch gets a progress notification after this many changes that do not match it.
-const PROGRESS_INTERVAL: u64 = 256;
 /// Number of buffered messages per watch. A full buffer pauses reading the feed.
 const WATCH_BUFFER: usize = 4;
 
@@ -77,103 +73,30 @@ impl Registry for RegistryService {
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Answer<Self::WatchStream> {
         let feeds = self.feeds.clone();
         let here = |group: Group, request: v1::WatchRequest| async move {
-            let from = first(&group, request.from).await?;
-            let (sender, receiver) = mpsc::channel(WATCH_BUFFER);
-            // The watch ends when this node loses leadership or the client disconnects.
-            let reply = |changes, next| v1::WatchReply { changes, next };
-            tokio::spawn(stream_changes(
-                group,
-                feeds,
-                Feed::Registry(request.prefix),
-                from,
-                change,
-                reply,
-                sender,
-            ));
-            Ok(ReceiverStream::new(receiver))
+            let watch = Watch::start(group, feeds, Feed::Registry(request.prefix), request.from).await?;
+            Ok(stream(watch, |Changes { events, next }| v1::WatchReply {
+                changes: events.into_iter().filter_map(change).collect(),
+                next,
+            }))
         };
         self.api.rpc.serve(META, request, here, there!(RegistryClient.watch, WATCH_BUFFER)).await
     }
 }
 
-/// The start revision of a watch: `from`, or by default the current position.
-async fn first(group: &Group, from: u64) -> Result<u64, Status> {
-    // The read also fails on a leader that is cut off, so that a client which resumes moves on to another member.
-    let newest = read(group, |state| state.revision()).await?;
-    Ok(if from == 0 { newest + 1 } else { from })
-}
-
-/// Streams every change since `from` to a watch. Each `reply` carries the revision to resume from.
-async fn stream_changes<C, R>(
-    group: Group,
-    feeds: Arc<Feeds>,
-    feed: Feed,
-    mut from: u64,
-    change: fn(command::Event) -> Option<C>,
-    reply: fn(Vec<C>, u64) -> R,
-    to: mpsc::Sender<Result<R, Status>>,
-) {
-    let (mut newest, mut deposed) = (feeds.newest(), pin!(deposed(&group)));
-    let mut told = None;
-    loop {
-        newest.borrow_and_update();
-        let found = match feeds.since(from, &feed, MAX_CHANGES) {
-            Some((events, next)) => Ok((events.len() == MAX_CHANGES, events, next)),
-            None => read_feed(&group, &feed, from).await,
-        };
-        let (more, message) = match found {
-            Ok((more, events, next)) => {
-                from = next;
-                let changes = events.into_iter().filter_map(change).collect::<Vec<_>>();
-                let silent = changes.is_empty()
-                    && told.is_some_and(|told: u64| next < told.saturating_add(PROGRESS_INTERVAL));
-                (more, (!silent).then(|| Ok(reply(changes, next))))
-            }
-            Err(status) => (false, Some(Err(status))),
-        };
-        if let Some(message) = message {
-            let last = message.is_err();
-            if to.send(message).await.is_err() || last {
-                return;
-            }
-            told = Some(from);
-        }
-        if more {
-            continue;
-        }
+/// Streams a watch until it fails or the client disconnects.
+fn stream<R: Send + 'static>(watch: Watch, reply: fn(Changes) -> R) -> ReceiverStream<Result<R, Status>> {
+    let (sender, receiver) = mpsc::channel(WATCH_BUFFER);
+    tokio::spawn(async move {
+        let to = sender.clone();
+        let send = async move |changes| to.send(Ok(reply(changes))).await.is_ok();
         tokio::select! {
-            changed = newest.changed() => if changed.is_err() { return },
-            status = &mut deposed => {
-                let _ = to.send(Err(status)).await;
-                return;
-            }
-            () = to.closed() => return,
+            ended = watch.run(send) => if let Err(error) = ended {
+                let _ = sender.send(Err(error.into())).await;
+            },
+            () = sender.closed() => {}
         }
-    }
-}
-
-/// Reads a batch of `feed` starting at `from`. Returns whether more events remain, the batch, and the next
-/// revision.
-async fn read_feed(
-    group: &Group,
-    feed: &Feed,
-    from: u64,
-) -> Result<(bool, Vec<command::Event>, u64), Status> {
-    let (reading, wanted) = (group.clone(), feed.clone());
-    let read = tokio::task::spawn_blocking(move || {
-        reading.view(|reader, generation| {
-            State::new(reader, META, generation).events(from, &wanted, MAX_CHANGES)
-        })
     });
-    match read.await {
-        Ok(Ok(Events::Events { events, next, newest })) => Ok((next <= newest, events, next)),
-        Ok(Ok(Events::Compacted { oldest })) => Err(Status::out_of_range(format!(
-            "compacted: changes before revision {oldest} are no longer available, because they are too old or the cluster was \
-             restored from a snapshot; read the current state, and watch from after its revision"
-        ))),
-        Ok(Err(error)) => Err(Status::internal(error.to_string())),
-        Err(_) => Err(Status::unavailable("the node is stopping")),
-    }
+    ReceiverStream::new(receiver)
 }
 
 async fn txn(group: Group, request: v1::TxnRequest) -> Result<v1::TxnReply, Status> {
@@ -299,19 +222,11 @@ impl Checkpoints for CheckpointService {
     ) -> Answer<Self::WatchCheckpointsStream> {
         let feeds = self.feeds.clone();
         let here = |group: Group, request: v1::WatchCheckpointsRequest| async move {
-            let from = first(&group, request.from).await?;
-            let (sender, receiver) = mpsc::channel(WATCH_BUFFER);
-            let reply = |changes, next| v1::WatchCheckpointsReply { changes, next };
-            tokio::spawn(stream_changes(
-                group,
-                feeds,
-                Feed::Checkpoints(request.prefix),
-                from,
-                checkpoint_change,
-                reply,
-                sender,
-            ));
-            Ok(ReceiverStream::new(receiver))
+            let watch = Watch::start(group, feeds, Feed::Checkpoints(request.prefix), request.from).await?;
+            Ok(stream(watch, |Changes { events, next }| v1::WatchCheckpointsReply {
+                changes: events.into_iter().filter_map(checkpoint_change).collect(),
+                next,
+            }))
         };
         let there = there!(CheckpointsClient.watch_checkpoints, WATCH_BUFFER);
         self.api.rpc.serve(META, request, here, there).await

@@ -9,13 +9,14 @@ use tonic::{server::NamedService, service::Routes};
 use tonic_health::ServingStatus;
 
 use super::{
-    Api, Role, auth, authority, cluster, disk, feed, jobs, locks, monitor, nodes, placement, problems,
-    queues, records, registry, results, scaling, snapshots,
+    Api, Role, auth, authority, cluster, disk, jobs, locks, monitor, nodes, placement, problems, queues,
+    records, registry, results, scaling, snapshots,
 };
 use crate::{
     health::{Monitor, explain_outage},
     results::copies::Copies,
     scaling::Policy,
+    service::{Feeds, Tokens},
     snapshot::Snapshotter,
 };
 
@@ -49,7 +50,7 @@ impl Api {
     fn services(&self, taker: Snapshotter, monitor: &Monitor) -> Services {
         let api = || self.clone();
         let authority = authority::AuthorityService::start(api());
-        let feeds = feed::Feeds::new();
+        let feeds = Feeds::new();
         tokio::spawn(feeds.clone().run(self.node.clone()));
 
         let mut list = Services::default();
@@ -133,7 +134,8 @@ impl Api {
             // One call to `layer`, because each one boxes and clones the service on every request.
             let router = match self.authority.clone() {
                 Some(authority) => {
-                    let gate = Arc::new(auth::Authenticator::new(self.node.clone(), authority, roles));
+                    let tokens = Tokens::new(self.node.clone(), authority);
+                    let gate = Arc::new(auth::Authenticator { node: self.node.clone(), tokens, roles });
                     router.layer((disk_guard, explaining, from_fn_with_state(gate, auth::check), tracing))
                 }
                 None => router.layer((disk_guard, explaining, tracing)),

@@ -2,7 +2,10 @@
 
 use dolomedes_netproto::{
     peer::identity::{check_proof, node_uuid},
-    wire::{self, v1},
+    wire::{
+        self,
+        v1::{self, AccessRole},
+    },
 };
 use dolomedes_raft::{
     command::{Command, TokenHash, TokenKind},
@@ -146,4 +149,20 @@ pub(super) async fn revoke(
 
 fn hash(bytes: &[u8]) -> Result<TokenHash, Status> {
     bytes.try_into().map_err(|_| Status::invalid_argument("the token hash must be 32 bytes long"))
+}
+
+impl Role {
+    /// The role in the API.
+    pub fn to_wire(self) -> AccessRole {
+        match self {
+            Self::Read => AccessRole::Read,
+            Self::Write => AccessRole::Write,
+            Self::Admin => AccessRole::Admin,
+        }
+    }
+
+    /// The role that an API value names, if any.
+    pub fn from_wire(role: AccessRole) -> Option<Self> {
+        Self::ALL.into_iter().find(|known| known.to_wire() == role)
+    }
 }

@@ -31,11 +31,10 @@ use tonic::{
 };
 
 use super::Answer;
+use crate::service::LEADER_TIMEOUT;
 
 /// Marks a forwarded call, which is not forwarded again.
 pub(crate) const FORWARDED: &str = "dolomedes-passed-on";
-/// How long a call waits for a leader to be known.
-pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for every node to learn of a new member.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest reply of another node: a batch of blocks that ends with the longest line.

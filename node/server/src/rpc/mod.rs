@@ -1,8 +1,6 @@
-//! What every gRPC service needs: reads and writes of a Raft group that fail with a status, and calls to other nodes.
+//! What every gRPC service needs: the [service layer](crate::service) with statuses as errors, and calls to other nodes.
 
 mod forward;
-
-use std::time::Duration;
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
@@ -12,12 +10,9 @@ use dolomedes_raft::{
 };
 use tonic::Status;
 
-pub(crate) use self::forward::{
-    FORWARDED, Forwarder, LEADER_TIMEOUT, MAX_FORWARDED_BYTES, Traffic, pass_stream_on, there,
-};
+use crate::service::{self, Error, Operation};
 
-/// How long a stream outlasts the loss of its quorum, so that a busy moment does not end it.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) use self::forward::{FORWARDED, Forwarder, MAX_FORWARDED_BYTES, Traffic, pass_stream_on, there};
 
 /// The result of a gRPC method.
 pub(crate) type Answer<T> = Result<tonic::Response<T>, Status>;
@@ -28,55 +23,26 @@ pub(crate) async fn submit(
     command: Command,
     operation: Option<v1::OperationId>,
 ) -> Result<Reply, Status> {
-    let opening = operation.as_ref().is_some_and(|operation| operation.opening);
-    let command = match operation {
-        None => command,
-        Some(operation) => {
-            let client = <[u8; 16]>::try_from(operation.client.as_ref())
-                .map_err(|_| Status::invalid_argument("operation.client must be 16 bytes"))?;
-            let client = u128::from_be_bytes(client);
-            Command::Once { client, sequence: operation.sequence, command: Box::new(command) }
-        }
-    };
-    if !opening {
-        return judge(group.submit(command).await.map_err(failed)?);
-    }
-    let reply = group.submit(command.clone()).await.map_err(failed)?;
-    match (reply, command) {
-        // A client's first operations register it.
-        (Reply::Refused(Refusal::NoClient(_)), Command::Once { client, sequence, command }) => {
-            let opened = group.submit(Command::OpenClient { client }).await.map_err(failed)?;
-            if let Reply::Refused(refusal) = opened {
-                return Err(refused(&refusal));
-            }
-            let again = Command::Once { client, sequence, command };
-            judge(group.submit(again).await.map_err(failed)?)
-        }
-        (reply, _) => judge(reply),
-    }
+    let operation = operation.map(|id| {
+        let client = <[u8; 16]>::try_from(id.client.as_ref())
+            .map_err(|_| Status::invalid_argument("operation.client must be 16 bytes"))?;
+        let client = u128::from_be_bytes(client);
+        Ok::<_, Status>(Operation { client, sequence: id.sequence, is_opening: id.opening })
+    });
+    Ok(service::submit(group, command, operation.transpose()?).await?)
 }
 
-/// Returns the error for a long-lived call once this node has lost the group's leadership, or has been without its quorum for
-/// [`QUORUM_TIMEOUT`]. A leader that is cut off does not learn of its successor, so its streams would just fall silent.
-pub(crate) async fn deposed(group: &Group) -> Status {
-    let mut status = group.watch();
-    loop {
-        if status.wait_for(|status| !status.heard).await.is_err() {
-            return Status::unavailable("this node is stopping; resume on another member");
-        }
-        let settled = async {
-            status.wait_for(|status| status.heard || !status.leads).await.is_ok_and(|status| status.leads)
-        };
-        match tokio::time::timeout(QUORUM_TIMEOUT, settled).await {
-            Ok(true) => {}
-            Ok(false) => {
-                return Status::unavailable("this node is no longer the leader; resume on any member");
-            }
-            Err(_) => {
-                return Status::unavailable(
-                    "this node has lost contact with its quorum; resume on another member",
-                );
-            }
+impl From<Error> for Status {
+    fn from(error: Error) -> Self {
+        let text = error.to_string();
+        match error {
+            Error::Submit(error) => failed(error),
+            Error::Refused(refusal) => refused(&refusal),
+            Error::Storage(_) => Self::internal(text),
+            Error::Unavailable(_) => Self::unavailable(text),
+            Error::TooManyLookups => Self::resource_exhausted(text),
+            Error::Unauthenticated(_) => Self::unauthenticated(text),
+            Error::Compacted { .. } => Self::out_of_range(text),
         }
     }
 }
@@ -122,14 +88,5 @@ pub async fn read<T: Send + 'static>(
     group: &Group,
     read: impl FnOnce(&State<'_>) -> dolomedes_storage::Result<T> + Send + 'static,
 ) -> Result<T, Status> {
-    group.linearizable().await.map_err(failed)?;
-    let group = group.clone();
-    let reading = tokio::task::spawn_blocking(move || {
-        group.view(|reader, generation| read(&State::new(reader, group.number(), generation).at(group.now())))
-    });
-    match reading.await {
-        Ok(Ok(found)) => Ok(found),
-        Ok(Err(error)) => Err(Status::internal(error.to_string())),
-        Err(_) => Err(Status::unavailable("the node is stopping")),
-    }
+    Ok(service::read(group, read).await?)
 }

@@ -15,12 +15,13 @@ use tonic::Status;
 
 use super::{
     super::{submit, unexpected},
-    Api, Wakes,
+    Api,
     consumers::inside,
     names::{check_own, named_queue, own_queue, queue_id},
     or,
     rules::parsed,
 };
+use crate::service::Wakes;
 
 const DEFAULT_LEASE_MS: u64 = 60_000;
 

@@ -9,9 +9,9 @@ use tonic::Status;
 
 use super::{
     super::{submit, unexpected},
-    Wakes,
     names::own_queue,
 };
+use crate::service::Wakes;
 
 const DEFAULT_PRIORITY: u32 = 5;
 

@@ -10,11 +10,11 @@ use tonic::Status;
 
 use super::{
     super::{page, read, submit, unexpected},
-    Wakes,
     consumers::{outside, worker},
     names::{own_queue, queue_id},
     or,
 };
+use crate::service::Wakes;
 
 /// Maximum rows per page.
 pub(super) const MAX_ROWS: u32 = 1_000;

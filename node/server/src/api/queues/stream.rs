@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     api::{Answer, pass_stream_on},
-    rpc::deposed,
+    service::deposed,
 };
 
 /// Concurrent requests per put stream.
@@ -135,7 +135,7 @@ impl ConsumerStream {
         let ended = tokio::select! {
             ended = self.answer(requests) => ended,
             ended = self.grant() => ended,
-            status = deposed(&self.group) => Err(status),
+            error = deposed(&self.group) => Err(error.into()),
             () = self.replies.closed() => return,
         };
         if let Err(status) = ended {

@@ -18,6 +18,8 @@ use dolomedes_raft::{
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use super::group::read_replica;
+
 /// Events per read.
 const BATCH_SIZE: usize = 1_024;
 /// Delay after a failed read. The group itself reports storage failures.
@@ -31,14 +33,14 @@ const TAIL_BYTES: usize = 4 << 20;
 type Waiting = HashMap<(SessionId, String), oneshot::Sender<Option<Fence>>>;
 
 /// A registered lock waiter. Dropping it unregisters it.
-pub(super) struct Waiter<'a> {
+pub(crate) struct Waiter<'a> {
     feeds: &'a Feeds,
     key: (SessionId, String),
     granted: oneshot::Receiver<Option<Fence>>,
 }
 
 /// A notification for a lock waiter.
-pub(super) enum LockEvent {
+pub(crate) enum LockEvent {
     /// The session was granted the lock, perhaps before this wait began.
     Granted(Fence),
     /// Events may have been missed, so the waiter must read the lock.
@@ -49,7 +51,7 @@ pub(super) enum LockEvent {
 
 impl Waiter<'_> {
     /// Waits for the next event.
-    pub(super) async fn news(&mut self) -> LockEvent {
+    pub(crate) async fn news(&mut self) -> LockEvent {
         match (&mut self.granted).await {
             Ok(Some(fence)) => LockEvent::Granted(fence),
             Ok(None) => LockEvent::Unknown,
@@ -70,7 +72,7 @@ impl Drop for Waiter<'_> {
 }
 
 /// Distributes feed events to waiters and watches.
-pub(super) struct Feeds {
+pub(crate) struct Feeds {
     /// One entry per waiting call, each bounded by its own timeout.
     waiting: Mutex<Waiting>,
     tail: Mutex<Tail>,
@@ -127,17 +129,17 @@ fn size(change: &Change) -> usize {
 }
 
 impl Feeds {
-    pub(super) fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self { waiting: Mutex::default(), tail: Mutex::default(), newest: watch::Sender::new(0) })
     }
 
     /// Up to `limit` events of `feed` from revision `from`, and the next revision. `None` on a cache miss.
-    pub(super) fn since(&self, from: Revision, feed: &Feed, limit: usize) -> Option<(Vec<Event>, Revision)> {
+    pub(crate) fn since(&self, from: Revision, feed: &Feed, limit: usize) -> Option<(Vec<Event>, Revision)> {
         self.tail.lock().since(from, feed, limit)
     }
 
     /// Waits for a session's grant of a lock.
-    pub(super) fn grant_of(&self, session: SessionId, lock: &str) -> Waiter<'_> {
+    pub(crate) fn grant_of(&self, session: SessionId, lock: &str) -> Waiter<'_> {
         let (sender, granted) = oneshot::channel();
         let key = (session, lock.to_owned());
         self.waiting.lock().insert(key.clone(), sender);
@@ -145,21 +147,21 @@ impl Feeds {
     }
 
     /// Subscribes to the newest revision.
-    pub(super) fn newest(&self) -> watch::Receiver<u64> {
+    pub(crate) fn newest(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
     }
 
     /// Follows the feed until the node shuts down.
-    pub(super) async fn run(self: Arc<Self>, node: Arc<ClusterNode>) {
+    pub(crate) async fn run(self: Arc<Self>, node: Arc<ClusterNode>) {
         let Some(group) = node.group(META) else { return };
         let (mut status, mut applied) = (group.watch(), group.applied());
         loop {
             if status.wait_for(|status| status.leads).await.is_err() {
                 return;
             }
-            let mut next = match revision(&group).await {
-                Some(revision) => revision + 1,
-                None => {
+            let mut next = match read_replica(&group, |state| state.revision()).await {
+                Ok(revision) => revision + 1,
+                Err(_) => {
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 }
@@ -195,7 +197,8 @@ impl Feeds {
         }
     }
 
-    async fn read_on(&self, group: &Group, from: Revision) -> (usize, Revision) {
+    /// Reads events from revision `from`. Returns their number and the next revision.
+    pub(crate) async fn read_on(&self, group: &Group, from: Revision) -> (usize, Revision) {
         // Not on the blocking pool: recent writes are in memory, so the thread switch would cost more than the read.
         let read = group.view(|reader, generation| {
             State::new(reader, group.number(), generation).events(from, &Feed::All, BATCH_SIZE)
@@ -225,54 +228,5 @@ impl Feeds {
                 (0, from)
             }
         }
-    }
-}
-
-async fn revision(group: &Group) -> Option<u64> {
-    let group = group.clone();
-    let read = tokio::task::spawn_blocking(move || {
-        group.view(|reader, generation| State::new(reader, META, generation).revision())
-    });
-    read.await.ok()?.ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use dolomedes_netproto::wire::v1::AcquireRequest;
-    use dolomedes_raft::{
-        command::{Command, Reply},
-        embedded::{Embedded, EmbeddedOptions},
-    };
-
-    use super::*;
-    use crate::api::locks::acquire;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_lagging_feed_does_not_repeat_a_released_grant() {
-        let dir = tempfile::tempdir().unwrap();
-        let options = EmbeddedOptions {
-            clock: Arc::new(|| 1_000),
-            group: Default::default(),
-            engine: Default::default(),
-        };
-        let node = Embedded::open(dir.path(), options).await.unwrap();
-        let (group, feeds) = (node.group(), Feeds::new());
-        let open = async || match group.submit(Command::OpenSession { ttl_ms: 60_000 }).await.unwrap() {
-            Reply::Session(session) => session,
-            other => panic!("{other:?}"),
-        };
-        let fence = async |session| {
-            let request = AcquireRequest { lock: "l".into(), session, wait: true, wait_ms: 200 };
-            acquire(&group, request, &feeds).await.unwrap().fence
-        };
-        let (first, second) = (open().await, open().await);
-        let released = fence(first).await;
-        group.submit(Command::Release { lock: "l".into(), session: first, fence: None }).await.unwrap();
-        assert!(fence(second).await > released);
-
-        let (granted, (events, _)) = tokio::join!(biased; fence(first), feeds.read_on(&group, 1));
-        assert_eq!((granted, events), (0, 3));
-        drop(group);
-        node.close().await.unwrap();
     }
 }

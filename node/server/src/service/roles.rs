@@ -3,12 +3,11 @@
 //! An admin token is stored under its hash. For any other, a marker replaces the last 8 of the hash's 32 bytes. A release
 //! without roles looks up only the plain hash, so it refuses a restricted token instead of granting it every right.
 
-use dolomedes_netproto::wire::v1::AccessRole;
 use dolomedes_raft::command::TokenHash;
 
 const MARKER_AT: usize = 24;
 
-/// What a caller may do. Each role includes those before it. The gate adds it to the extensions of a request.
+/// What a caller may do. Each role includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Role {
     /// Inspect, watch and export
@@ -20,10 +19,10 @@ pub enum Role {
 }
 
 impl Role {
-    pub(super) const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
+    pub(crate) const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
 
     /// The key under which a token of this role is stored.
-    pub(super) fn key(self, mut hash: TokenHash) -> TokenHash {
+    pub(crate) fn key(self, mut hash: TokenHash) -> TokenHash {
         match self {
             Self::Read => hash[MARKER_AT..].copy_from_slice(b"role:ro\0"),
             Self::Write => hash[MARKER_AT..].copy_from_slice(b"role:rw\0"),
@@ -33,7 +32,7 @@ impl Role {
     }
 
     /// The role of the token that is stored under `key`.
-    pub(super) fn of_key(key: TokenHash) -> Self {
+    pub(crate) fn of_key(key: TokenHash) -> Self {
         [Self::Read, Self::Write].into_iter().find(|role| role.key(key) == key).unwrap_or(Self::Admin)
     }
 
@@ -44,19 +43,5 @@ impl Role {
             Self::Write => "write",
             Self::Admin => "admin",
         }
-    }
-
-    /// The role in the API.
-    pub fn to_wire(self) -> AccessRole {
-        match self {
-            Self::Read => AccessRole::Read,
-            Self::Write => AccessRole::Write,
-            Self::Admin => AccessRole::Admin,
-        }
-    }
-
-    /// The role that an API value names, if any.
-    pub fn from_wire(role: AccessRole) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.to_wire() == role)
     }
 }
