@@ -135,11 +135,11 @@ impl SpoolHold {
     /// Moves the position to `upto`, and deletes the released segments that no other hold keeps.
     pub fn release(&mut self, upto: u64) -> Result<()> {
         self.shared.state().holds[self.index] = upto;
-        self.shared.release(0)
+        self.shared.release(upto)
     }
 }
 
-/// Reads and releases records. One is made by [`Spool::reader`](super::Spool::reader); it stays valid while the spool is
+/// Reads records. One is made by [`Spool::reader`](super::Spool::reader); it stays valid while the spool is
 /// appended to from another thread.
 #[derive(Debug)]
 pub struct SpoolReader {
@@ -206,11 +206,6 @@ impl SpoolReader {
             }
             budget = budget.saturating_sub(used);
         }
-    }
-
-    /// Deletes the segments that hold only records up to `upto`. A partly released segment stays until a later call.
-    pub fn release(&mut self, upto: u64) -> Result<()> {
-        self.shared.release(upto)
     }
 
     /// Moves the cursor to the segment of record `seq` and refreshes that segment's length.

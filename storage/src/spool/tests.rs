@@ -81,7 +81,7 @@ fn whole_segments_are_released_and_numbering_continues() {
     }
     let last = spool.sync().unwrap();
     let mut reader = spool.reader();
-    reader.release(last - 3).unwrap();
+    spool.release(last - 3).unwrap();
     assert!(!spool.is_full());
     let first = reader.first_seq();
     assert!(first > 1 && first <= last - 2);
@@ -91,7 +91,7 @@ fn whole_segments_are_released_and_numbering_continues() {
         "released records are not an empty answer"
     );
     assert_eq!(reader.read(first, u64::MAX, 10).unwrap()[0].seq, first);
-    reader.release(u64::MAX).unwrap();
+    spool.release(u64::MAX).unwrap();
     assert_eq!(segments(dir.path()).len(), 1, "the last segment keeps the numbers");
     drop(spool);
     let (mut spool, recovered) = Spool::open(dir.path(), SMALL).unwrap();
@@ -322,10 +322,12 @@ fn a_hold_keeps_records_and_trimming_frees_the_last_segment() {
     let (mut spool, _) = Spool::open(dir.path(), options).unwrap();
     let (mut hold, reader) = (spool.hold(1), spool.reader());
     spool.append_batch(["a", "b", "c", "d"]).unwrap();
-    spool.release(2).unwrap();
+    let mut other = spool.hold(0);
+    other.release(2).unwrap();
     assert_eq!(reader.first_seq(), 2);
     hold.release(4).unwrap();
     assert_eq!(reader.first_seq(), 3);
+    other.release(4).unwrap();
     spool.trim(4).unwrap();
     assert_eq!((reader.first_seq(), reader.total_bytes()), (5, HEADER as u64));
     assert_eq!(Spool::open(dir.path(), options).unwrap().0.append(b"e").unwrap(), 5);

@@ -2,7 +2,6 @@
 
 use std::{
     path::Path,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -73,23 +72,16 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
     };
     let offset = Offset { path: Offset::path(dir, &spec), state: State::default() };
     let destination = spec.target.open(&stream, &offset, &[])?;
-    let sink = SinkProgress {
-        altered_cells: 0,
-        name: spec.name.clone(),
-        remote: true,
-        committed: 0,
-        rejected: 0,
-        error: None,
-    };
-    let progress = Progress::new(spool.reader(), Arc::new(rows.into()), vec![sink]);
+    let sink = SinkProgress { name: spec.name.clone(), remote: true, ..SinkProgress::default() };
+    let progress = Progress::new(spool.reader(), vec![sink]);
     progress.lock().decided = rows;
     progress.flush();
     let hold = spool.hold(0);
-    spool.release(rows)?;
     let (cancel, started) = (CancellationToken::new(), Instant::now());
     let _stop = cancel.clone().drop_guard();
     Pipeline {
-        spec,
+        intake: spec.intake(),
+        file_stem: spec.file_stem(),
         stream,
         destination,
         offset,
@@ -103,7 +95,7 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
     while progress.released() < rows {
         tokio::time::sleep(POLL).await;
         let shared = progress.lock();
-        if let Some(error) = shared.failure.as_ref().or(shared.sinks[0].error.as_ref()) {
+        if let Some(error) = shared.sinks[0].failure.as_ref().or(shared.sinks[0].error.as_ref()) {
             bail!("{error}");
         }
         if reported.elapsed() >= REPORT_INTERVAL {

@@ -1,9 +1,8 @@
-//! Record output. A [`Sink`] writes records in order to `files` in the output directory, OUT. [`Delivery`] passes it each
-//! accepted record of the spool exactly once, even across crashes: the sink's committed offset includes the lengths of
-//! its files, and they are truncated to those lengths at startup.
+//! Record output. Each destination has a `pipeline` with its own thread, spool reader and committed offset, which gives it every
+//! accepted record exactly once, even across crashes. `outputs` runs the pipelines of a job.
 //!
-//! Each `--sink` is one of the `kinds`, behind a `pipeline` with its own thread, spool reader and `offset`. `outputs` joins
-//! both groups.
+//! One destination is the default `files` in the output directory, OUT. Each of them is a [`Sink`], whose offset includes the
+//! lengths of its files, and they are truncated to those lengths at startup. Each `--sink` is one of the `kinds`.
 //!
 //! The state machine decides which records are accepted, and [`crate::record`] defines their content.
 
@@ -30,7 +29,6 @@ pub use export::{Export, Format, Rows};
 pub use files::added::save_added_rows;
 pub use files::append::files_below;
 pub use files::committed::CommittedOffsets;
-pub use files::delivery::{Delivery, DeliveryHandle, DeliveryOptions};
 pub use files::downloads::Downloads;
 pub use files::lines::{GoneLines, Lines, LinesFile};
 pub use files::pages::JsonLines;
@@ -39,6 +37,7 @@ pub use kinds::postgres::variables::apply_variables;
 pub use outputs::{Origin, Outputs};
 pub use ownership::ledger::{Ledger, LedgerEntry, Stamp};
 pub use ownership::owner::OutDir;
+pub use pipeline::batch::Record;
 pub use pipeline::offset::{finished_files, used_sinks};
 pub use pipeline::progress::{Progress, SinkStatus};
 pub use settings::change::{merge_sinks, remove_sink};
@@ -51,10 +50,7 @@ pub use table::file::table_file;
 pub use warc::head::{request_head, response_head};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
-use crate::{
-    record::{Attachment, Capture, Envelope, Payload, Rendering},
-    totals::Totals,
-};
+use crate::totals::Totals;
 
 /// Receives records in the order of their sequence numbers.
 ///
@@ -66,41 +62,8 @@ pub trait Sink: Send {
     /// The committed offset: every record up to this sequence number is durable in the sink.
     fn delivered_upto(&self) -> u64;
 
-    /// Writes a record. `seq` increases with each call and is above [`delivered_upto`](Self::delivered_upto). Returns
-    /// the bytes added to the sink's files.
-    fn write(&mut self, seq: u64, record: &Envelope) -> Result<u64>;
-
-    /// As [`write`](Self::write), with what an archive needs of the record's extras.
-    fn write_captured(
-        &mut self,
-        seq: u64,
-        record: &Envelope,
-        _capture: Option<&Capture>,
-        _rendering: &Rendering,
-        _attachment: Option<&Attachment>,
-    ) -> Result<u64> {
-        self.write(seq, record)
-    }
-
-    /// Takes the items of the record just written, as JSON lines. Returns the bytes added to its files.
-    fn write_items(&mut self, _lines: &[u8]) -> Result<u64> {
-        Ok(0)
-    }
-
-    /// Takes the skipped links of the record just written, as JSON lines. Returns the bytes added to its files.
-    fn write_skipped(&mut self, _lines: &[u8]) -> Result<u64> {
-        Ok(0)
-    }
-
-    /// Takes lines of gone.jsonl. Returns the bytes added to its files.
-    fn write_gone(&mut self, _lines: &[u8]) -> Result<u64> {
-        Ok(0)
-    }
-
-    /// Stores the download of the record just written, durably.
-    fn write_file(&mut self, _path: &str, _content: Payload<'_>) -> Result<()> {
-        Ok(())
-    }
+    /// Writes its part of a record, whose sequence number is above [`delivered_upto`](Self::delivered_upto).
+    fn write(&mut self, record: &Record) -> Result<()>;
 
     /// Makes everything written durable, then commits the offset `upto`.
     fn sync(&mut self, upto: u64) -> Result<()>;
@@ -160,17 +123,6 @@ pub enum SinkError {
         /// Its committed length.
         expected: u64,
     },
-    /// A verdict arrived for a record far beyond the oldest undecided one.
-    #[error("internal error: record {ahead} was decided long before record {waiting}; restart to resume")]
-    Gap {
-        /// The oldest undecided record.
-        waiting: u64,
-        /// The record whose verdict arrived.
-        ahead: u64,
-    },
-    /// The delivery thread ended without reporting an error.
-    #[error("the delivery of records has stopped; restart to resume")]
-    Stopped,
 }
 
 impl SinkError {

@@ -1,23 +1,26 @@
-//! All sinks of a job on one node: the default files, and a pipeline for each `--sink`.
+//! All sinks of a job on one node: a pipeline for the default files, and one for each `--sink`.
 
 use std::{path::PathBuf, thread::JoinHandle};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, bail, ensure};
 use dolomedes_storage::spool::{Spool, SpoolOptions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Catalog, Checksums, CommittedOffsets, Delivery, DeliveryHandle, DeliveryOptions, Progress, Sink,
-    SinkConfig, SinkSettings,
-    files::append,
+    Catalog, Checksums, CommittedOffsets, Progress, Sink, SinkConfig, SinkSettings,
+    files::{
+        append,
+        destination::{Files, INTAKE},
+    },
     heal::Healer,
     ownership::owner,
     pipeline::{
         Pipeline,
         batch::Stream,
+        destination::Destination as _,
         offset::{Offset, State},
-        progress::{Boundary, SinkProgress},
+        progress::{Boundary, FILES, SinkProgress},
     },
     settings::check,
 };
@@ -37,6 +40,9 @@ pub struct Origin {
     pub checksums: Option<Checksums>,
 }
 
+/// The thread of a pipeline, and what stops it.
+type Running = (CancellationToken, JoinHandle<()>);
+
 /// Dropping it stops all delivery, as a crash would.
 pub struct Outputs {
     /// How far each sink has come.
@@ -46,10 +52,9 @@ pub struct Outputs {
     /// Whether one of those has tables that a reconciliation fills.
     pub has_new_table: bool,
     healer: Healer,
-    files: DeliveryHandle,
     spool: PathBuf,
-    cancel: CancellationToken,
-    threads: Mutex<Vec<JoinHandle<()>>>,
+    /// The threads of the pipelines, that of the default files first.
+    threads: Mutex<Vec<Option<Running>>>,
 }
 
 impl Outputs {
@@ -69,15 +74,17 @@ impl Outputs {
         if let Some(checksums) = &origin.checksums {
             files.push(Box::new(checksums.clone()));
         }
-        let files = DeliveryHandle::spawn(Delivery::new(
-            spool.reader(),
-            files,
-            file_offsets,
-            DeliveryOptions::default(),
-        )?)?;
+        let files = Files::new(&spool.reader(), files, file_offsets)?;
+        let (delivered, totals) = (files.committed(), files.totals());
         let specs = &settings.sinks.specs;
-        let mut offsets = load_offsets(settings.sinks, file_offsets, files.released())?;
-        let (mut late, mut sinks) = (Vec::new(), Vec::new());
+        let mut offsets = load_offsets(settings.sinks, file_offsets, delivered)?;
+        let mut late = Vec::new();
+        let mut sinks = vec![SinkProgress {
+            name: "files".to_owned(),
+            committed: delivered,
+            totals,
+            ..SinkProgress::default()
+        }];
         let mut has_new_table = false;
         for (spec, Offset { state, .. }) in specs.iter().zip(&mut offsets) {
             let (name, committed) = (spec.name.clone(), state.committed);
@@ -100,12 +107,11 @@ impl Outputs {
                 name,
                 remote: spec.is_remote(),
                 committed,
-                altered_cells: 0,
                 rejected: state.rejected,
-                error: None,
+                ..SinkProgress::default()
             });
         }
-        let progress = Progress::new(spool.reader(), files.offset(), sinks);
+        let progress = Progress::new(spool.reader(), sinks);
         if let Some(checksums) = &origin.checksums {
             let local = || specs.iter().zip(&offsets).filter(|(spec, _)| !spec.is_remote());
             checksums.follow(
@@ -115,20 +121,31 @@ impl Outputs {
             )?;
             progress.lock().boundary = local().map(|(spec, _)| spec.interval).max().map(Boundary::every);
         }
-        let (cancel, threads) = (CancellationToken::new(), Mutex::default());
         let ca = check::read_ca(settings)?;
         let healer = Healer { sinks: Vec::new(), ca: ca.clone() };
         let mut outputs =
-            Self { progress, late, has_new_table, healer, files, spool: origin.spool, cancel, threads };
-        for (index, (spec, offset)) in specs.iter().cloned().zip(offsets).enumerate() {
-            let stream = Stream {
-                id: offset.state.stream,
-                job: origin.job.clone(),
-                job_id: origin.id,
-                node: origin.node.clone(),
-                out: settings.out.to_owned(),
-                catalog: Catalog::new(file_offsets.dir()),
-            };
+            Self { progress, late, has_new_table, healer, spool: origin.spool, threads: Mutex::default() };
+        let stream = |id| Stream {
+            id,
+            job: origin.job.clone(),
+            job_id: origin.id,
+            node: origin.node.clone(),
+            out: settings.out.to_owned(),
+            catalog: Catalog::new(file_offsets.dir()),
+        };
+        let mut pipelines = vec![Pipeline {
+            intake: INTAKE,
+            file_stem: String::new(),
+            stream: stream(0),
+            destination: Box::new(files),
+            offset: Offset::in_memory(delivered),
+            checksums: None,
+            hold: spool.hold(delivered),
+            progress: outputs.progress.clone(),
+            index: FILES,
+        }];
+        for (spec, offset) in specs.iter().zip(offsets) {
+            let stream = stream(offset.state.stream);
             if spec.has_current_items() {
                 outputs.healer.sinks.push((spec.clone(), stream.clone()));
             }
@@ -136,50 +153,38 @@ impl Outputs {
                 spec.target.open(&stream, &offset, &ca).with_context(|| format!("--sink `{}`", spec.name))?;
             offset.truncate_batches(&stream.out, "rejected/", &format!("-{}.jsonl", spec.file_stem()))?;
             offset.store()?;
-            let (hold, progress) = (spool.hold(offset.state.committed), outputs.progress.clone());
-            let pipeline = Pipeline {
-                spec,
+            pipelines.push(Pipeline {
+                intake: spec.intake(),
+                file_stem: spec.file_stem(),
                 stream,
                 destination,
+                hold: spool.hold(offset.state.committed),
                 offset,
                 checksums: origin.checksums.clone(),
-                hold,
-                progress,
-                index,
-            };
-            let thread = pipeline.spawn(spool.reader(), outputs.cancel.clone())?;
-            outputs.threads.lock().push(thread);
+                progress: outputs.progress.clone(),
+                index: pipelines.len(),
+            });
         }
-        // The default files release only when they advance, which a spool that is already full would prevent.
-        spool.release(outputs.files.released())?;
+
+        // A pipeline releases only when it advances, which a spool that is already full would prevent.
+        spool.release(delivered)?;
+        for pipeline in pipelines {
+            let cancel = CancellationToken::new();
+            let thread = pipeline.spawn(spool.reader(), cancel.clone())?;
+            outputs.threads.get_mut().push(Some((cancel, thread)));
+        }
         Ok((outputs, spool))
     }
 
     /// Passes on whether the state machine accepted each record, in order and without gaps.
     pub fn decide(&self, verdicts: Vec<(u64, bool)>) -> anyhow::Result<()> {
-        let released = self.progress.released();
-        let mut shared = self.progress.lock();
-        shared.refused = shared.refused.split_off(&released);
-        for &(seq, accepted) in &verdicts {
-            ensure!(
-                seq == shared.decided + 1,
-                "internal error: record {seq} was decided right after {}; restart to resume",
-                shared.decided
-            );
-            shared.decided = seq;
-            shared.refused.extend((!accepted).then_some(seq));
-        }
-        drop(shared);
-        self.files.decide(verdicts)?;
+        self.progress.decide(&verdicts)?;
         self.failure().map_or(Ok(()), Err)
     }
 
     /// The error that has ended delivery, if any.
     pub fn failure(&self) -> Option<anyhow::Error> {
-        let of_files = self.files.failure().filter(|failure| !matches!(**failure, super::SinkError::Stopped));
-        of_files
-            .map(anyhow::Error::new)
-            .or_else(|| self.progress.lock().failure.clone().map(|text| anyhow!(text)))
+        self.progress.failure()
     }
 
     /// Present if a sink has tables of current items.
@@ -189,31 +194,33 @@ impl Outputs {
 
     /// Syncs the default files, and has the other sinks deliver what they have. Blocks.
     pub fn flush(&self) -> anyhow::Result<()> {
-        self.progress.flush();
-        self.files.flush()?;
+        self.progress.sync_files()?;
         self.failure().map_or(Ok(()), Err)
     }
 
     /// The totals of the records in the default files.
     pub fn totals(&self) -> Totals {
-        self.files.totals()
+        self.progress.lock().sinks[FILES].totals
     }
 
-    /// Flushes and closes the default files; see [`DeliveryHandle::close`]. Blocks.
-    pub fn close_files(&self, finished: bool) -> anyhow::Result<()> {
-        let released = self.files.close(finished)?;
+    /// Syncs and closes the default files, and completes them if the job `is_finished`. Blocks.
+    pub fn close_files(&self, is_finished: bool) -> anyhow::Result<()> {
+        let synced = self.progress.sync_files();
+        self.progress.lock().is_finished = is_finished && synced.is_ok();
+        stop(&mut self.threads.lock()[FILES..=FILES]);
+        synced?;
+
         let mut shared = self.progress.lock();
-        shared.files_closed = released == shared.spool.synced_upto();
+        if let Some(failure) = &shared.sinks[FILES].failure {
+            bail!("{failure}");
+        }
+        shared.files_closed = shared.sinks[FILES].committed == shared.spool.synced_upto();
         Ok(())
     }
 
     /// Stops the pipelines where they are. Blocks.
     pub fn stop(&self) {
-        self.cancel.cancel();
-        for thread in self.threads.lock().drain(..) {
-            // The thread reports its own panic.
-            let _ = thread.join();
-        }
+        stop(&mut self.threads.lock());
     }
 
     /// Deletes the delivered records, including those in the last segment. Nothing may append any more. Blocks.
@@ -228,6 +235,16 @@ impl Outputs {
 impl Drop for Outputs {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+fn stop(threads: &mut [Option<Running>]) {
+    for (cancel, _) in threads.iter().flatten() {
+        cancel.cancel();
+    }
+    for (_, thread) in threads.iter_mut().filter_map(Option::take) {
+        // The thread reports its own panic.
+        let _ = thread.join();
     }
 }
 

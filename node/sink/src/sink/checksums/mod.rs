@@ -15,6 +15,8 @@ use std::{
 use dolomedes_storage::Error;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::sink::Record;
+
 pub use self::files::committed_files;
 use self::{
     cuts::Cuts,
@@ -26,7 +28,7 @@ use crate::{
         Base, Block, Disk, Entry, LOG, OUT,
         log::{LOG_LENGTH, Point, SKIP_LOG, State},
     },
-    record::{Envelope, Payload, read_block},
+    record::read_block,
 };
 
 const BLOCK_BYTES: usize = 1 << 20;
@@ -151,12 +153,9 @@ impl Sink for Checksums {
         self.lock().state.files.0
     }
 
-    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
-        Ok(0)
-    }
-
     /// A download that exists is not written again, so its checksums come from the response.
-    fn write_file(&mut self, path: &str, content: Payload<'_>) -> Result<()> {
+    fn write(&mut self, record: &Record) -> Result<()> {
+        let Some((path, content)) = record.download() else { return Ok(()) };
         let name = format!("{OUT}{path}");
         let failed = |source| SinkError::io("compute the checksums of", &name, source);
         let mut input = content.reader().map_err(failed)?;

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::append::publish_once;
-use crate::record::{Envelope, Payload};
-use crate::sink::{Result, Sink};
+use crate::sink::{Record, Result, Sink};
 
 const NAME: &str = "downloads";
 
@@ -31,11 +30,8 @@ impl Sink for Downloads {
         self.delivered
     }
 
-    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
-        Ok(0)
-    }
-
-    fn write_file(&mut self, path: &str, content: Payload<'_>) -> Result<()> {
+    fn write(&mut self, record: &Record) -> Result<()> {
+        let Some((path, content)) = record.download() else { return Ok(()) };
         publish_once(&self.out, path, NAME, content)
     }
 

@@ -9,8 +9,8 @@ use super::{
     committed::{Committed, CommittedOffsets},
 };
 use crate::{
-    record::{Envelope, SKIPPED_FILE},
-    sink::{Result, Sink},
+    record::SKIPPED_FILE,
+    sink::{Record, Result, Sink},
 };
 
 /// A file with any number of lines for each record.
@@ -78,12 +78,6 @@ impl Lines {
         sink.sync(delivered)?;
         Ok(sink)
     }
-
-    fn append(&mut self, kind: LinesFile, lines: &[u8]) -> Result<u64> {
-        let lines = if kind == self.kind { lines } else { &[] };
-        self.file.append(lines)?;
-        Ok(lines.len() as u64)
-    }
 }
 
 impl Sink for Lines {
@@ -95,16 +89,12 @@ impl Sink for Lines {
         self.delivered
     }
 
-    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
-        Ok(0)
-    }
-
-    fn write_items(&mut self, lines: &[u8]) -> Result<u64> {
-        self.append(LinesFile::Items, lines)
-    }
-
-    fn write_skipped(&mut self, lines: &[u8]) -> Result<u64> {
-        self.append(LinesFile::Skipped, lines)
+    fn write(&mut self, record: &Record) -> Result<()> {
+        self.file.append(match self.kind {
+            LinesFile::Items => &record.items,
+            LinesFile::Skipped => &record.skipped,
+            LinesFile::Gone => &record.gone,
+        })
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {
@@ -155,15 +145,11 @@ impl Sink for GoneLines {
         self.lines.as_ref().map_or(self.delivered, Lines::delivered_upto)
     }
 
-    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
-        Ok(0)
-    }
-
-    fn write_gone(&mut self, lines: &[u8]) -> Result<u64> {
-        if self.lines.is_none() && !lines.is_empty() {
+    fn write(&mut self, record: &Record) -> Result<()> {
+        if self.lines.is_none() && !record.gone.is_empty() {
             self.lines = Some(Lines::open_at(LinesFile::Gone, &self.out, &self.offsets, self.delivered)?);
         }
-        self.lines.as_mut().map_or(Ok(0), |file| file.append(LinesFile::Gone, lines))
+        self.lines.as_mut().map_or(Ok(()), |lines| lines.write(record))
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {

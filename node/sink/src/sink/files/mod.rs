@@ -3,7 +3,7 @@
 pub(super) mod added;
 pub(super) mod append;
 pub(super) mod committed;
-pub(super) mod delivery;
+pub(super) mod destination;
 pub(super) mod downloads;
 pub(super) mod lines;
 pub(super) mod offset_file;

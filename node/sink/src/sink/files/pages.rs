@@ -9,8 +9,7 @@ use super::{
     committed::{Committed, CommittedFile, CommittedOffsets},
 };
 use crate::{
-    record::Envelope,
-    sink::{OutDir, Result, Sink},
+    sink::{OutDir, Record, Result, Sink},
     totals::Totals,
 };
 
@@ -79,11 +78,11 @@ impl Sink for JsonLines {
         self.delivered
     }
 
-    fn write(&mut self, _: u64, record: &Envelope) -> Result<u64> {
-        self.file.append(&record.line)?;
-        self.file.append(b"\n")?;
-        self.totals.count(record.class);
-        Ok(record.line.len() as u64 + 1)
+    fn write(&mut self, record: &Record) -> Result<()> {
+        let Some(line) = &record.page else { return Ok(()) };
+        self.file.append(line)?;
+        self.totals.count(record.envelope.class);
+        self.file.append(b"\n")
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {

@@ -8,8 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::record::{Envelope, SKIPPED_FILE};
-use crate::sink::{CommittedOffsets, Result, Sink, SinkError};
+use crate::{
+    record::SKIPPED_FILE,
+    sink::{CommittedOffsets, Record, Result, Sink, SinkError},
+};
 
 /// The sink of that file. It must precede [`crate::sink::JsonLines`], whose offset it relies on.
 #[derive(Debug)]
@@ -52,14 +54,9 @@ impl Sink for SkipLog {
         self.delivered
     }
 
-    fn write(&mut self, _: u64, _: &Envelope) -> Result<u64> {
-        Ok(0)
-    }
-
-    fn write_skipped(&mut self, lines: &[u8]) -> Result<u64> {
-        self.is_synced &= lines.is_empty();
-        self.file.write_all(lines).map_err(|source| SinkError::io("write", &self.path, source))?;
-        Ok(lines.len() as u64)
+    fn write(&mut self, record: &Record) -> Result<()> {
+        self.is_synced &= record.skipped.is_empty();
+        self.file.write_all(&record.skipped).map_err(|source| SinkError::io("write", &self.path, source))
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {

@@ -1,18 +1,22 @@
 //! A range of spool records, decoded for one sink.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf};
+use std::{collections::BTreeMap, ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_results::Item;
-use dolomedes_storage::spool::{SpoolEntry, SpoolReader};
+use dolomedes_storage::{
+    Result,
+    spool::{SpoolEntry, SpoolReader},
+};
 use memchr::memmem::Finder;
 
-use super::destination::Columns;
-use crate::record::{Attachment, Capture, Envelope, Extras, Rendering, StoredFile};
-use crate::sink::{
-    Catalog,
-    settings::spec::Spec,
-    table::{Schema, Source, Table},
+use super::destination::{Columns, Input};
+use crate::{
+    record::{Attachment, Capture, Envelope, Extras, Payload, Rendering, StoredFile},
+    sink::{
+        Catalog,
+        table::{Schema, Source, Table},
+    },
 };
 
 /// The records of one job on one node.
@@ -34,17 +38,67 @@ pub(in crate::sink) fn stream_tag(id: i64) -> String {
     format!("-{id:012x}-")
 }
 
-pub(in crate::sink) struct Record {
-    pub envelope: Envelope,
-    /// The page's line without a line feed, unless the sink takes only items.
-    pub page: Option<Bytes>,
+/// What a pipeline takes from the spool, and when.
+#[derive(Clone)]
+pub(in crate::sink) struct Intake {
+    pub input: Input,
+    pub pages: bool,
+    pub items: bool,
+    /// A batch ends at this many bytes of spool records, or at this age.
+    pub batch_bytes: usize,
+    pub interval: Duration,
+    /// A batch that grows beyond this is handed over in parts.
+    pub part_bytes: usize,
+}
+
+/// An accepted record of the spool.
+pub struct Record {
+    pub(in crate::sink) seq: u64,
+    pub(in crate::sink) envelope: Envelope,
+    /// The page's line without a line feed, unless the sink takes only items, or the record has only `gone` lines.
+    pub(in crate::sink) page: Option<Bytes>,
     /// The items' lines, unless the sink takes only pages.
-    pub items: Bytes,
-    pub capture: Option<Capture>,
-    pub rendering: Rendering,
+    pub(in crate::sink) items: Bytes,
+    pub(in crate::sink) skipped: Bytes,
+    pub(in crate::sink) gone: Bytes,
+    pub(in crate::sink) capture: Option<Capture>,
+    pub(in crate::sink) rendering: Rendering,
     /// A screenshot, or a download if the sink takes items.
-    pub file: Option<StoredFile>,
-    pub attachment: Option<Attachment>,
+    pub(in crate::sink) file: Option<StoredFile>,
+    pub(in crate::sink) attachment: Option<Attachment>,
+}
+
+impl Record {
+    pub(in crate::sink) fn decode(entry: &SpoolEntry, spool: &SpoolReader, intake: &Intake) -> Result<Self> {
+        let (envelope, extras) = Envelope::decode(&entry.body)?;
+        let attachment = extras.attachment(spool, entry.seq);
+        let Extras { mut items, capture, mut file, rendering, skipped, mut gone, .. } = extras;
+        let page = (intake.pages && !envelope.line.is_empty()).then(|| envelope.line.clone());
+
+        if !intake.items {
+            (items, gone) = (Bytes::new(), Bytes::new());
+            // Quotes within a string are escaped, so this can only be a key.
+            file.take_if(|_| memchr::memmem::find(&envelope.line, br#""screenshot":""#).is_none());
+        }
+        Ok(Self {
+            seq: entry.seq,
+            envelope,
+            page,
+            items,
+            skipped,
+            gone,
+            capture,
+            rendering,
+            file,
+            attachment,
+        })
+    }
+
+    /// The path and the content of its download or screenshot.
+    pub(in crate::sink) fn download(&self) -> Option<(&str, Payload<'_>)> {
+        let file = self.file.as_ref()?;
+        Some((&file.path, Payload::of(&file.bytes, self.attachment.as_ref())))
+    }
 }
 
 /// A line that a sink will never accept.
@@ -56,6 +110,8 @@ pub(in crate::sink) struct Rejection {
 pub(in crate::sink) struct Batch {
     /// Sequence numbers, including those of records that the state machine refused.
     pub range: RangeInclusive<u64>,
+    /// Whether more parts of this batch follow. The range is that of all parts so far.
+    pub is_partial: bool,
     /// The stem of the batch's file names.
     pub name: String,
     /// Empty if the sink needs only `tables`.
@@ -73,34 +129,19 @@ impl Batch {
         range: RangeInclusive<u64>,
         entries: Vec<SpoolEntry>,
         spool: &SpoolReader,
-        spec: &Spec,
+        intake: &Intake,
         stream: &Stream,
     ) -> anyhow::Result<Self> {
-        let input = spec.target.input();
+        let input = intake.input;
         let mut tables = Tables::new(stream, input.columns.unwrap_or(Columns::Typed));
         let mut records = Vec::new();
         let mut removals = Vec::new();
         for entry in entries {
-            let (envelope, extras) = Envelope::decode(&entry.body)?;
-            let attachment = extras.attachment(spool, entry.seq);
-            let Extras { mut items, capture, file, rendering, gone, .. } = extras;
-            let page = (spec.pages && !envelope.line.is_empty()).then(|| envelope.line.clone());
+            let mut record = Record::decode(&entry, spool, intake)?;
             // A record without a page has only `gone` lines.
-            if input.columns == Some(Columns::Current) && envelope.line.is_empty() {
-                removals.extend([std::mem::take(&mut items), gone].into_iter().filter(|_| spec.items));
+            if input.columns == Some(Columns::Current) && record.envelope.line.is_empty() && intake.items {
+                removals.extend([std::mem::take(&mut record.items), std::mem::take(&mut record.gone)]);
             }
-            // Quotes within a string are escaped, so this can only be a key.
-            let is_screenshot =
-                file.is_some() && memchr::memmem::find(&envelope.line, br#""screenshot":""#).is_some();
-            let record = Record {
-                envelope,
-                page,
-                capture,
-                rendering,
-                attachment,
-                file: file.filter(|_| spec.items || is_screenshot),
-                items: if spec.items { items } else { Bytes::new() },
-            };
             if input.columns.is_some() {
                 tables.add(entry.seq.cast_signed(), &record)?;
             }
@@ -113,7 +154,7 @@ impl Batch {
         let tables = tables.filter(|table| !table.sources.is_empty()).collect();
         let origin = stream.node.as_ref().unwrap_or(&stream.job);
         let name = format!("{origin}{}{:012}", stream_tag(stream.id), range.start());
-        Ok(Self { range, name, records, tables, removals, rejected })
+        Ok(Self { range, is_partial: false, name, records, tables, removals, rejected })
     }
 }
 

@@ -1,8 +1,7 @@
-//! What each kind of `--sink` implements: a [`Target`], which describes it, and a [`Destination`], which writes to it.
+//! A [`Destination`] takes the batches of a pipeline. Each kind of `--sink` has one, and a [`Target`] that describes it.
 
 use std::{
     fmt::Debug,
-    panic::RefUnwindSafe,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -16,10 +15,13 @@ use super::{
     batch::{Batch, Rejection, Stream},
     offset::Offset,
 };
-use crate::sink::{
-    heal::{Repairs, Truth},
-    settings::remote::Address,
-    table::Schema,
+use crate::{
+    sink::{
+        heal::{Repairs, Truth},
+        settings::remote::Address,
+        table::Schema,
+    },
+    totals::Totals,
 };
 
 /// How long an idle service may take to wake.
@@ -27,7 +29,7 @@ pub(in crate::sink) const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A parsed `--sink`. Its `Debug` form must not show credentials.
 #[async_trait]
-pub(in crate::sink) trait Target: Debug + Send + Sync + RefUnwindSafe {
+pub(in crate::sink) trait Target: Debug + Send + Sync {
     /// For display. Has no credentials.
     fn name(&self) -> String;
 
@@ -128,6 +130,16 @@ pub(in crate::sink) trait Destination: Send {
     /// How many cells it has changed in this run to protect a spreadsheet.
     fn altered_cells(&self) -> u64 {
         0
+    }
+
+    /// The totals of the records written so far, if it counts them.
+    fn totals(&self) -> Totals {
+        Totals::default()
+    }
+
+    /// Writes what needs the whole job, after the last batch of one that is finished.
+    fn finish(&mut self) -> anyhow::Result<()> {
+        Ok(())
     }
 }
 

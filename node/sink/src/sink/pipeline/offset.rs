@@ -91,6 +91,7 @@ impl TableFile {
 }
 
 pub(crate) struct Offset {
+    /// Empty for the default files, which store their offsets themselves.
     pub path: PathBuf,
     pub state: State,
 }
@@ -98,6 +99,11 @@ pub(crate) struct Offset {
 impl Offset {
     pub(crate) fn path(dir: &Path, spec: &Spec) -> PathBuf {
         dir.join(spec.file_stem()).with_extension(EXTENSION)
+    }
+
+    /// That of the default files.
+    pub(crate) fn in_memory(committed: u64) -> Self {
+        Self { path: PathBuf::new(), state: State { committed, ..State::default() } }
     }
 
     /// Those of the sinks in use.
@@ -163,6 +169,9 @@ impl Offset {
     }
 
     pub(crate) fn store(&self) -> Result<()> {
+        if self.path.is_empty() {
+            return Ok(());
+        }
         offset_file::store(&self.path, &self.state.encode_to_vec())
     }
 }

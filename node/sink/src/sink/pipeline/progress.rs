@@ -2,17 +2,16 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use anyhow::{bail, ensure};
 use dolomedes_storage::spool::SpoolReader;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use tokio::sync::watch;
 
-use crate::sink::settings::spec::Spec;
+use crate::totals::Totals;
 
 /// How far a sink is behind the crawl on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -27,15 +26,22 @@ pub struct SinkStatus {
     pub error: Option<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SinkProgress {
     pub name: String,
     pub remote: bool,
     pub committed: u64,
     pub altered_cells: u64,
     pub rejected: u64,
+    pub totals: Totals,
     pub error: Option<String>,
+    /// An error that ends the run.
+    pub failure: Option<String>,
+    pub has_stopped: bool,
 }
+
+/// The position of the default files among the sinks.
+pub(in crate::sink) const FILES: usize = 0;
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -46,12 +52,10 @@ pub(crate) struct Shared {
     pub refused: BTreeSet<u64>,
     /// Records up to this one are to be delivered without waiting for a full batch.
     pub flush_upto: u64,
-    /// The committed offset of the default files.
-    pub files: Arc<AtomicU64>,
+    /// Whether the job has come to its end, and the default files have all its records.
+    pub is_finished: bool,
     pub files_closed: bool,
     pub sinks: Vec<SinkProgress>,
-    /// An error that ends the run.
-    pub failure: Option<String>,
     /// Present in a cluster, if a `--sink` writes files.
     pub boundary: Option<Boundary>,
 }
@@ -74,13 +78,20 @@ impl Boundary {
 
 impl Shared {
     /// The last record that a sink may add to its batch from `first`, and the age at which that batch then ends.
-    pub(in crate::sink) fn available(&mut self, spec: &Spec, first: u64, is_repeat: bool) -> (u64, Duration) {
+    pub(in crate::sink) fn available(
+        &mut self,
+        sink: usize,
+        interval: Duration,
+        first: u64,
+        is_repeat: bool,
+    ) -> (u64, Duration) {
         let is_flushed = self.flush_upto >= first;
-        let Some(boundary) = self.boundary.as_mut().filter(|_| !spec.is_remote() && !is_repeat) else {
-            return (self.decided, if is_flushed { Duration::ZERO } else { spec.interval });
+        let follows_files = sink != FILES && !self.sinks[sink].remote && !is_repeat;
+        let (true, Some(boundary)) = (follows_files, &mut self.boundary) else {
+            return (self.decided, if is_flushed { Duration::ZERO } else { interval });
         };
         // No sink reads past the files, so none has passed a new boundary.
-        let files = self.files.load(Ordering::Acquire).min(self.decided);
+        let files = self.sinks[FILES].committed.min(self.decided);
         if files > boundary.at && self.sinks.iter().all(|sink| sink.remote || sink.committed >= boundary.at) {
             let is_due = boundary.passed.get_or_insert_with(Instant::now).elapsed() >= boundary.interval;
             if is_due || is_flushed && files >= self.flush_upto {
@@ -91,50 +102,113 @@ impl Shared {
         if boundary.at >= first {
             return (boundary.at, Duration::ZERO);
         }
-        (files, if spec.interval < boundary.interval { spec.interval } else { Duration::MAX })
+        (files, if interval < boundary.interval { interval } else { Duration::MAX })
     }
 }
 
 /// The delivery progress of all sinks. Cheap to clone, and keeps no thread or file alive.
 #[derive(Clone, Debug)]
-pub struct Progress(Arc<Mutex<Shared>>);
+pub struct Progress(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    shared: Mutex<Shared>,
+    /// Wakes the pipelines.
+    input: watch::Sender<()>,
+    /// Wakes the threads that wait for a pipeline.
+    output: Condvar,
+}
 
 impl Progress {
-    pub(crate) fn new(spool: SpoolReader, files: Arc<AtomicU64>, sinks: Vec<SinkProgress>) -> Self {
-        let decided = sinks.iter().map(|sink| sink.committed).fold(files.load(Ordering::Acquire), u64::min);
-        let refused = BTreeSet::new();
+    pub(crate) fn new(spool: SpoolReader, sinks: Vec<SinkProgress>) -> Self {
         let shared = Shared {
             spool,
-            decided,
-            refused,
+            decided: sinks.iter().map(|sink| sink.committed).min().unwrap_or(0),
+            refused: BTreeSet::new(),
             flush_upto: 0,
-            files,
+            is_finished: false,
             files_closed: false,
             sinks,
-            failure: None,
             boundary: None,
         };
-        Self(Arc::new(Mutex::new(shared)))
+        Self(Arc::new(Inner {
+            shared: Mutex::new(shared),
+            input: watch::Sender::new(()),
+            output: Condvar::new(),
+        }))
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock()
+        self.0.shared.lock()
+    }
+
+    /// Takes whether the state machine accepted each record, in order and without gaps.
+    pub(crate) fn decide(&self, verdicts: &[(u64, bool)]) -> anyhow::Result<()> {
+        let released = self.released();
+        let mut shared = self.lock();
+        shared.refused = shared.refused.split_off(&released);
+        for &(seq, accepted) in verdicts {
+            ensure!(
+                seq == shared.decided + 1,
+                "internal error: record {seq} was decided right after {}; restart to resume",
+                shared.decided
+            );
+            shared.decided = seq;
+            shared.refused.extend((!accepted).then_some(seq));
+        }
+        drop(shared);
+        self.0.input.send_replace(());
+        Ok(())
+    }
+
+    /// Returns once verdicts or a flush have made `is_ready` true.
+    pub(super) async fn until(&self, is_ready: impl Fn(&Shared) -> bool) {
+        let mut input = self.0.input.subscribe();
+        while !is_ready(&self.lock()) {
+            // The sender lives as long as `self`.
+            let _ = input.changed().await;
+        }
+    }
+
+    pub(super) fn update(&self, sink: usize, change: impl FnOnce(&mut SinkProgress)) {
+        change(&mut self.lock().sinks[sink]);
+        self.0.output.notify_all();
+    }
+
+    /// Flushes, and blocks until the default files have every decided record.
+    pub(crate) fn sync_files(&self) -> anyhow::Result<()> {
+        let upto = self.lock().decided;
+        self.flush();
+        self.wait_for_files(upto)
+    }
+
+    pub(crate) fn wait_for_files(&self, upto: u64) -> anyhow::Result<()> {
+        let mut shared = self.lock();
+        let is_behind = |shared: &Shared| shared.sinks[FILES].committed < upto;
+        self.0.output.wait_while(&mut shared, |shared| is_behind(shared) && !shared.sinks[FILES].has_stopped);
+
+        if let Some(failure) = &shared.sinks[FILES].failure {
+            bail!("{failure}");
+        }
+        ensure!(!is_behind(&shared), "the delivery of records has stopped; restart to resume");
+        Ok(())
+    }
+
+    /// The error that has ended a pipeline, if any.
+    pub(crate) fn failure(&self) -> Option<anyhow::Error> {
+        self.lock().sinks.iter().find_map(|sink| sink.failure.clone()).map(anyhow::Error::msg)
     }
 
     /// The status of each sink, starting with the default files.
     pub fn sinks(&self) -> Vec<SinkStatus> {
         let shared = self.lock();
-        let lag = shared.decided.saturating_sub(shared.files.load(Ordering::Acquire));
-        let others = shared.sinks.iter().map(|sink| SinkStatus {
+        let status = |sink: &SinkProgress| SinkStatus {
             name: sink.name.clone(),
             lag: shared.decided.saturating_sub(sink.committed),
             rejected: sink.rejected,
             error: sink.error.clone(),
-        });
-        [SinkStatus { name: "files".to_owned(), lag, ..SinkStatus::default() }]
-            .into_iter()
-            .chain(others)
-            .collect()
+        };
+        shared.sinks.iter().map(status).collect()
     }
 
     /// How many CSV cells this run has changed to protect a spreadsheet.
@@ -149,8 +223,7 @@ impl Progress {
 
     /// The lowest committed offset of all sinks.
     pub fn released(&self) -> u64 {
-        let shared = self.lock();
-        shared.sinks.iter().map(|sink| sink.committed).fold(shared.files.load(Ordering::Acquire), u64::min)
+        self.lock().sinks.iter().map(|sink| sink.committed).min().unwrap_or(0)
     }
 
     /// The lowest committed offset of the remote sinks.
@@ -168,5 +241,7 @@ impl Progress {
     pub fn flush(&self) {
         let mut shared = self.lock();
         shared.flush_upto = shared.decided;
+        drop(shared);
+        self.0.input.send_replace(());
     }
 }

@@ -7,7 +7,10 @@ use dolomedes_options::{JobOptions, redact, units};
 
 use crate::sink::{
     kinds,
-    pipeline::destination::{Location, Target},
+    pipeline::{
+        batch::Intake,
+        destination::{Location, Target},
+    },
 };
 
 const MAX_SINKS: usize = 8;
@@ -152,6 +155,11 @@ impl Spec {
         let batch_bytes = size.unwrap_or(kind.batch_bytes) as usize;
         let interval = interval.map_or(kind.interval, Duration::from_millis);
         Ok(Self { name, identity, target, pages, items, batch_bytes, interval })
+    }
+
+    pub(in crate::sink) fn intake(&self) -> Intake {
+        let Self { pages, items, batch_bytes, interval, .. } = *self;
+        Intake { input: self.target.input(), pages, items, batch_bytes, interval, part_bytes: usize::MAX }
     }
 
     pub(in crate::sink) fn has_current_items(&self) -> bool {

@@ -13,8 +13,8 @@ enum Step {
     Append(u64),
     /// The spool is synced and completions are decided. `refused` is a bit mask.
     Decide { refused: u16 },
-    /// Decided records are delivered, and `ms` pass.
-    Deliver { ms: u64 },
+    /// Decided records are written, and perhaps synced.
+    Deliver { syncs: bool },
     /// The process dies. The fields give the share of unsynced bytes that reach the disk, in 256ths.
     Crash { spool: u64, sinks: [u64; 3] },
 }
@@ -23,7 +23,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         4 => (1u64..6).prop_map(Step::Append),
         4 => any::<u16>().prop_map(|refused| Step::Decide { refused: refused & 0x2491 }),
-        4 => (0u64..1500).prop_map(|ms| Step::Deliver { ms }),
+        4 => any::<bool>().prop_map(|syncs| Step::Deliver { syncs }),
         2 => (0u64..=256, prop::array::uniform3(0u64..=256)).prop_map(|(spool, sinks)| Step::Crash { spool, sinks }),
     ];
     prop::collection::vec(step, 1..50)
@@ -36,6 +36,15 @@ struct Machine {
 }
 
 impl Machine {
+    /// Writes the accepted records after `written`, and returns the last decided one.
+    fn write(&self, files: &mut Files, spool: &Spool, written: u64) -> u64 {
+        let decided = self.verdicts.len() as u64;
+        for seq in (written + 1..=decided).filter(|seq| self.verdicts[*seq as usize - 1]) {
+            files.append(&record(spool, seq)).unwrap();
+        }
+        decided
+    }
+
     fn decide(&mut self, upto: u64, mut refused: u16) {
         while (self.verdicts.len() as u64) < upto {
             self.verdicts.push(refused & 1 == 0);
@@ -78,9 +87,8 @@ proptest! {
         let dirs = TestDirs::new();
         let mut machine = Machine::default();
         let mut spool = dirs.spool();
-        let mut delivery = dirs.delivery(&spool, true).unwrap();
-        let mut now = Duration::ZERO;
-        let mut told = 0;
+        let mut files = dirs.files(&spool, true).unwrap();
+        let mut written = 0;
         let mut synced_file = (last_segment(&dirs), size(&last_segment(&dirs)));
         for step in steps {
             match step {
@@ -94,17 +102,16 @@ proptest! {
                     let synced = spool.sync().unwrap();
                     synced_file = (last_segment(&dirs), size(&last_segment(&dirs)));
                     machine.decide(synced, refused);
-                    for seq in told + 1..=synced {
-                        delivery.decide(seq, machine.verdicts[seq as usize - 1]).unwrap();
-                    }
-                    told = synced;
                 }
-                Step::Deliver { ms } => {
-                    now += Duration::from_millis(ms);
-                    delivery.poll(now).unwrap();
+                Step::Deliver { syncs } => {
+                    written = machine.write(&mut files, &spool, written);
+                    if syncs {
+                        files.sync(written).unwrap();
+                        spool.release(written).unwrap();
+                    }
                 }
                 Step::Crash { spool: spool_part, sinks } => {
-                    drop(delivery);
+                    drop(files);
                     drop(spool);
                     let segment = last_segment(&dirs);
                     // A newer segment begins with a durable header and holds nothing that was synced.
@@ -123,22 +130,17 @@ proptest! {
                     // Undecided completions are resubmitted.
                     machine.decide(spool.last_seq(), 0x0421);
                     synced_file = (last_segment(&dirs), size(&last_segment(&dirs)));
-                    delivery = dirs.delivery(&spool, true).unwrap();
-                    told = spool.last_seq();
-                    for seq in delivery.next_seq()..=told {
-                        delivery.decide(seq, machine.verdicts[seq as usize - 1]).unwrap();
-                    }
+                    files = dirs.files(&spool, true).unwrap();
+                    written = files.committed();
                 }
             }
         }
         let last = spool.sync().unwrap();
         machine.decide(last, 0);
-        for seq in told + 1..=last {
-            delivery.decide(seq, machine.verdicts[seq as usize - 1]).unwrap();
-        }
-        delivery.flush(now).unwrap();
-        delivery.finish().unwrap();
-        prop_assert_eq!(delivery.released(), last);
+        written = machine.write(&mut files, &spool, written);
+        files.sync(written).unwrap();
+        files.finish().unwrap();
+        prop_assert_eq!(files.committed(), last);
         let wanted: Vec<u64> = (1..=last).filter(|&seq| machine.verdicts[seq as usize - 1]).collect();
         prop_assert_eq!(dirs.lines(), wanted.iter().map(|&seq| line(seq)).collect::<Vec<_>>());
         check_warcs(&dirs, &wanted);

@@ -1,4 +1,4 @@
-//! Missing, modified and foreign output files, and the delivery thread.
+//! Missing, modified and foreign output files, and their pipeline.
 
 use std::fs::OpenOptions;
 
@@ -9,14 +9,13 @@ fn delivered(with_warc: bool) -> TestDirs {
     let dirs = TestDirs::new();
     let mut spool = dirs.spool();
     append(&mut spool, 1..=3);
-    let mut delivery = dirs.delivery(&spool, with_warc).unwrap();
-    (1..=3).for_each(|seq| delivery.decide(seq, true).unwrap());
-    delivery.flush(Duration::ZERO).unwrap();
+    deliver_all(&mut dirs.files(&spool, with_warc).unwrap(), &spool);
     dirs
 }
 
-fn reopen(dirs: &TestDirs) -> Result<Delivery> {
-    dirs.delivery(&dirs.spool(), false)
+/// Returns the committed offset.
+fn reopen(dirs: &TestDirs) -> Result<u64> {
+    dirs.files(&dirs.spool(), false).map(|files| files.committed())
 }
 
 #[test]
@@ -32,7 +31,7 @@ fn foreign_files_are_never_overwritten() {
     fs::create_dir_all(dirs.out().join("warc")).unwrap();
     let file = dirs.out().join("warc/dolomedes-00001.warc.gz");
     fs::write(&file, "precious").unwrap();
-    let error = dirs.delivery(&dirs.spool(), true).unwrap_err();
+    let error = dirs.files(&dirs.spool(), true).err().unwrap();
     std::assert_matches!(error, SinkError::Foreign { .. }, "{error}");
     assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
 }
@@ -40,7 +39,7 @@ fn foreign_files_are_never_overwritten() {
 #[test]
 fn another_out_with_a_file_of_the_same_name_is_foreign_even_before_the_first_record() {
     let dirs = TestDirs::new();
-    drop(reopen(&dirs).unwrap());
+    reopen(&dirs).unwrap();
     let other = dirs.dir.path().join("other");
     fs::create_dir_all(&other).unwrap();
     fs::write(other.join("pages.jsonl"), "precious\n").unwrap();
@@ -68,7 +67,7 @@ fn a_missing_shortened_or_changed_file_is_named_and_nothing_is_lost() {
     assert_eq!(size(&dirs.pages()), whole.len() as u64 + 9, "not cut");
 
     fs::write(dirs.pages(), &whole).unwrap();
-    assert_eq!(reopen(&dirs).unwrap().next_seq(), 4);
+    assert_eq!(reopen(&dirs).unwrap(), 3);
 }
 
 #[test]
@@ -124,7 +123,7 @@ fn lost_offsets_and_a_lost_spool_are_detected() {
     append(&mut spool, 1..=20);
     spool.release(15).unwrap();
     assert!(spool.reader().first_seq() > 1);
-    let error = dirs.delivery(&spool, false).unwrap_err().to_string();
+    let error = dirs.files(&spool, false).err().unwrap().to_string();
     assert!(error.contains("delivered up to record 0"), "{error}");
 }
 
@@ -135,10 +134,9 @@ fn a_sink_may_join_leave_and_join_again() {
         let mut spool = dirs.spool();
         let from = spool.last_seq() + 1;
         append(&mut spool, from..=upto);
-        let mut delivery = dirs.delivery(&spool, with_warc).unwrap();
-        assert_eq!(delivery.next_seq(), from);
-        (from..=upto).for_each(|seq| delivery.decide(seq, true).unwrap());
-        delivery.flush(Duration::ZERO).unwrap();
+        let mut files = dirs.files(&spool, with_warc).unwrap();
+        assert_eq!(files.committed() + 1, from);
+        deliver_all(&mut files, &spool);
     };
     run(5, true);
     run(7, false);
@@ -169,86 +167,60 @@ fn a_fresh_start_removes_only_its_own_files() {
     assert!(dirs.pages().exists(), "it was changed, so it stays");
 }
 
-#[test]
-fn verdicts_may_be_reordered_but_need_a_record() {
-    let dirs = TestDirs::new();
-    let mut spool = dirs.spool();
-    append(&mut spool, 1..=4);
-    let mut delivery = dirs.delivery(&spool, false).unwrap();
-    delivery.decide(3, true).unwrap();
-    delivery.decide(2, false).unwrap();
-    delivery.flush(Duration::ZERO).unwrap();
-    assert_eq!(delivery.next_seq(), 1);
-    delivery.decide(1, true).unwrap();
-    delivery.decide(1, true).unwrap();
-    delivery.flush(Duration::ZERO).unwrap();
-    delivery.decide(1, false).unwrap();
-    assert_eq!((delivery.next_seq(), delivery.released()), (4, 3));
-    assert_eq!(dirs.lines(), [line(1), line(3)]);
-    std::assert_matches!(delivery.decide(u64::MAX, true), Err(SinkError::Gap { waiting: 4, .. }));
-    delivery.decide(5, true).unwrap();
-    delivery.decide(4, true).unwrap();
-    assert!(delivery.flush(Duration::ZERO).unwrap_err().to_string().contains("does not have it"));
+fn accepted(numbers: impl IntoIterator<Item = u64>) -> Vec<(u64, bool)> {
+    numbers.into_iter().map(|seq| (seq, true)).collect()
 }
 
 #[test]
-fn syncs_after_a_while_or_many_bytes() {
+fn the_pipeline_delivers_flushes_and_closes() {
     let dirs = TestDirs::new();
-    let mut spool = dirs.spool();
-    append(&mut spool, 1..=40);
-    let mut delivery = dirs.delivery(&spool, false).unwrap();
-    let second = Duration::from_secs(1);
-    assert_eq!(delivery.poll(second).unwrap(), None);
-    delivery.decide(1, true).unwrap();
-    assert_eq!(delivery.poll(second).unwrap(), Some(second));
-    assert_eq!(delivery.poll(second * 3 / 2).unwrap(), Some(second / 2));
-    assert_eq!(delivery.released(), 0);
-    assert_eq!(delivery.poll(second * 2).unwrap(), None);
-    assert_eq!(delivery.released(), 1);
-
-    let dirs = TestDirs::new();
-    let mut spool = dirs.spool();
-    append(&mut spool, 1..=40);
-    let mut delivery = dirs.delivery(&spool, true).unwrap();
-    (1..=40).for_each(|seq| delivery.decide(seq, true).unwrap());
-    delivery.poll(Duration::ZERO).unwrap();
-    assert!(delivery.released() > 0, "3,000 bytes are many here");
-}
-
-#[test]
-fn the_thread_delivers_flushes_and_closes() {
-    let dirs = TestDirs::new();
-    let mut spool = dirs.spool();
+    let (outputs, mut spool) = dirs.outputs();
     append(&mut spool, 1..=50);
-    let handle = DeliveryHandle::spawn(dirs.delivery(&spool, true).unwrap()).unwrap();
-    handle.decide((1..=30).map(|seq| (seq, true))).unwrap();
-    assert_eq!(handle.flush().unwrap(), 30);
-    handle.refuse(31).unwrap();
-    handle.accept(32).unwrap();
-    assert_eq!(handle.close(true).unwrap(), 32);
-    assert_eq!(dirs.lines().len(), 31);
+    outputs.decide(accepted(1..=30)).unwrap();
+    outputs.flush().unwrap();
+    assert_eq!(outputs.progress.released(), 30);
+    outputs.decide(vec![(31, false), (32, true)]).unwrap();
+    outputs.close_files(true).unwrap();
+    assert_eq!((dirs.lines().len(), outputs.totals().all()), (31, 31));
     assert!(dirs.out().join("warc/index.cdxj").exists());
+    drop((outputs, spool));
 
     // Dropped without closing: as after a crash, the rest is delivered by the next run.
-    let handle = DeliveryHandle::spawn(dirs.delivery(&spool, true).unwrap()).unwrap();
-    handle.decide((33..=50).map(|seq| (seq, true))).unwrap();
-    drop(handle);
-    let delivery = dirs.delivery(&spool, true).unwrap();
-    let from = delivery.next_seq();
-    let handle = DeliveryHandle::spawn(delivery).unwrap();
-    handle.decide((from..=50).map(|seq| (seq, true))).unwrap();
-    assert_eq!(handle.close(false).unwrap(), 50);
-    assert_eq!(dirs.lines().len(), 49);
+    dirs.outputs().0.decide(accepted(33..=50)).unwrap();
+    let (outputs, _spool) = dirs.outputs();
+    outputs.decide(accepted(outputs.progress.released() + 1..=50)).unwrap();
+    outputs.close_files(false).unwrap();
+    assert_eq!(dirs.lines(), Vec::from_iter((1..=50).filter(|seq| *seq != 31).map(line)));
+}
+
+#[test]
+fn a_batch_in_parts_is_synced_without_a_flush() {
+    // With 4, the last part ends with the last record, so that nothing is left to write when the batch is due.
+    for count in [1, 4, 5] {
+        let dirs = TestDirs::new();
+        let (outputs, mut spool) = dirs.outputs();
+        for number in 1..=count {
+            let body = vec![number as u8; INTAKE.part_bytes / 2];
+            spool.append(&envelope(number, &body).encode(Default::default())).unwrap();
+        }
+        spool.sync().unwrap();
+        outputs.decide(accepted(1..=count)).unwrap();
+        outputs.progress.wait_for_files(count).unwrap();
+        assert_eq!(dirs.lines(), Vec::from_iter((1..=count).map(line)));
+    }
 }
 
 #[test]
 fn a_failure_reaches_every_caller() {
-    let dirs = TestDirs::new();
-    let mut spool = dirs.spool();
-    spool.append(b"\0 no envelope").unwrap();
-    spool.sync().unwrap();
-    let handle = DeliveryHandle::spawn(dirs.delivery(&spool, false).unwrap()).unwrap();
-    handle.accept(1).unwrap();
-    assert!(handle.flush().unwrap_err().to_string().contains("damaged"));
-    assert!(handle.failure().is_some() && handle.accept(2).is_err() && handle.close(true).is_err());
+    for (record, cause) in [(Some(b"\0 no envelope"), "damaged"), (None, "does not have it")] {
+        let dirs = TestDirs::new();
+        let (outputs, mut spool) = dirs.outputs();
+        if let Some(record) = record {
+            spool.append(record).unwrap();
+            spool.sync().unwrap();
+        }
+        let error = outputs.decide(accepted([1])).and_then(|()| outputs.flush()).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+        assert!(outputs.decide(accepted([2])).is_err() && outputs.close_files(true).is_err());
+    }
 }

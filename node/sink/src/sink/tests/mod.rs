@@ -10,7 +10,6 @@ mod warc;
 use std::{
     fs,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -21,7 +20,13 @@ use tempfile::TempDir;
 use url::Url;
 
 use super::*;
-use crate::record::Exchange;
+use crate::{
+    record::{Envelope, Exchange},
+    sink::{
+        files::destination::{Files, INTAKE},
+        pipeline::destination::Destination as _,
+    },
+};
 
 /// A data directory and an OUT.
 struct TestDirs {
@@ -59,15 +64,27 @@ impl TestDirs {
         Spool::open(&self.spool_dir(), options).unwrap().0
     }
 
-    fn delivery(&self, spool: &Spool, with_warc: bool) -> Result<Delivery> {
-        let offsets = CommittedOffsets::open(&self.offsets_dir())?;
-        let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&self.out(), &offsets)?)];
+    fn sinks(&self, offsets: &CommittedOffsets, with_warc: bool) -> Result<Vec<Box<dyn Sink>>> {
+        let mut sinks: Vec<Box<dyn Sink>> = vec![Box::new(JsonLines::open(&self.out(), offsets)?)];
         if with_warc {
             let options = WarcOptions { rotate_bytes: 6_000, ..WarcOptions::default() };
-            sinks.push(Box::new(Warc::open(&self.out(), &offsets, options)?));
+            sinks.push(Box::new(Warc::open(&self.out(), offsets, options)?));
         }
-        let options = DeliveryOptions { sync_after: Duration::from_secs(1), sync_bytes: 3_000 };
-        Delivery::new(spool.reader(), sinks, &offsets, options)
+        Ok(sinks)
+    }
+
+    fn files(&self, spool: &Spool, with_warc: bool) -> Result<Files> {
+        let offsets = CommittedOffsets::open(&self.offsets_dir())?;
+        Files::new(&spool.reader(), self.sinks(&offsets, with_warc)?, &offsets)
+    }
+
+    /// The running pipeline of the default files.
+    fn outputs(&self) -> (Outputs, Spool) {
+        let (offsets, out, sinks) = (self.offsets(), self.out(), SinkConfig::default());
+        let settings = SinkSettings { sinks: &sinks, out: &out, rules: None, ca_file: None };
+        let origin =
+            Origin { job: "test".into(), id: 1, node: None, spool: self.spool_dir(), checksums: None };
+        Outputs::open(settings, origin, &offsets, self.sinks(&offsets, true).unwrap()).unwrap()
     }
 
     fn lines(&self) -> Vec<String> {
@@ -133,6 +150,19 @@ fn append(spool: &mut Spool, numbers: impl IntoIterator<Item = u64>) {
             .unwrap();
     }
     spool.sync().unwrap();
+}
+
+fn record(spool: &Spool, seq: u64) -> Record {
+    let entries = spool.reader().read(seq, seq, 1).unwrap();
+    Record::decode(&entries[0], &spool.reader(), &INTAKE).unwrap()
+}
+
+/// Writes and syncs all records that `files` lack.
+fn deliver_all(files: &mut Files, spool: &Spool) {
+    for seq in files.committed() + 1..=spool.last_seq() {
+        files.append(&record(spool, seq)).unwrap();
+    }
+    files.sync(spool.last_seq()).unwrap();
 }
 
 fn size(path: &Path) -> u64 {

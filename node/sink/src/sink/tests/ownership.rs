@@ -1,14 +1,17 @@
 //! One owner and one writer per output directory.
 
+use dolomedes_storage::spool::SpoolEntry;
+
 use super::*;
 use crate::sink::ownership::owner::{ID_FILE, OWNER_FILE};
 
 /// Runs the crawl of `dirs` into `out` and commits these records.
 fn crawl(dirs: &TestDirs, out: &Path, numbers: &[u64]) -> Result<()> {
-    drop(dirs.spool());
+    let spool = dirs.spool();
     let mut sink = JsonLines::open(out, &dirs.offsets())?;
     for &number in numbers {
-        sink.write(number, &envelope(number, b""))?;
+        let entry = SpoolEntry { seq: number, body: envelope(number, b"").encode(Default::default()).into() };
+        sink.write(&Record::decode(&entry, &spool.reader(), &INTAKE)?)?;
         sink.sync(number)?;
     }
     Ok(())

@@ -90,11 +90,10 @@ fn deliver(envelopes: &[Envelope]) -> TestDirs {
     for envelope in envelopes {
         spool.append(&envelope.encode(Default::default())).unwrap();
     }
-    let last = spool.sync().unwrap();
-    let mut delivery = dirs.delivery(&spool, true).unwrap();
-    (1..=last).for_each(|seq| delivery.decide(seq, true).unwrap());
-    delivery.flush(Duration::ZERO).unwrap();
-    delivery.finish().unwrap();
+    spool.sync().unwrap();
+    let mut files = dirs.files(&spool, true).unwrap();
+    deliver_all(&mut files, &spool);
+    files.finish().unwrap();
     dirs
 }
 

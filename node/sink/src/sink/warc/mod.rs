@@ -23,7 +23,7 @@ use super::{
         committed::{Committed, CommittedFile, CommittedOffsets},
     },
 };
-use crate::record::{Attachment, Capture, Envelope, Rendering};
+use crate::sink::Record;
 use encoder::Encoder;
 use record::Fetch;
 
@@ -170,12 +170,11 @@ impl Warc {
         }
     }
 
-    /// Returns the bytes added to the file.
-    fn write_pending(&mut self) -> Result<u64> {
+    fn write_pending(&mut self) -> Result<()> {
         let name = self.file_name(self.number, "warc.gz");
         let path = self.path(&name);
         let Some(Current { warc, index }) = self.current.as_mut().filter(|_| !self.pending.is_empty()) else {
-            return Ok(0);
+            return Ok(());
         };
         let before = warc.bytes();
         let fail = |source| SinkError::io("compress a record for", &path, source);
@@ -184,7 +183,7 @@ impl Warc {
         index.append(lines.concat().as_bytes())?;
         self.pending.clear();
         self.pending_bytes = 0;
-        Ok(warc.bytes() - before)
+        Ok(())
     }
 
     /// Closes the current file and starts the next. The offset lists the new file before it is created, so that a crash
@@ -224,21 +223,11 @@ impl Sink for Warc {
         self.delivered
     }
 
-    fn write(&mut self, seq: u64, envelope: &Envelope) -> Result<u64> {
-        Ok(self.write_captured(seq, envelope, None, &Rendering::default(), None)? + self.write_pending()?)
-    }
-
-    fn write_captured(
-        &mut self,
-        seq: u64,
-        envelope: &Envelope,
-        capture: Option<&Capture>,
-        rendering: &Rendering,
-        attachment: Option<&Attachment>,
-    ) -> Result<u64> {
-        let Some(fetch) = Fetch::new(envelope, capture, rendering, attachment) else {
+    fn write(&mut self, record: &Record) -> Result<()> {
+        let seq = record.seq;
+        let Some(fetch) = Fetch::of(record) else {
             self.handled = seq;
-            return Ok(0);
+            return Ok(());
         };
         if std::mem::take(&mut self.must_rotate)
             || self.current.as_ref().is_none_or(|it| it.warc.bytes() >= self.options.rotate_bytes)
@@ -251,7 +240,7 @@ impl Sink for Warc {
         // Nothing is pending once the file may be full, so it rotates by its true size.
         let written = self.current.as_ref().map_or(0, |current| current.warc.bytes());
         let room = self.options.rotate_bytes.saturating_sub(written);
-        if self.pending_bytes >= room.min(BATCH_BYTES) { self.write_pending() } else { Ok(0) }
+        if self.pending_bytes >= room.min(BATCH_BYTES) { self.write_pending() } else { Ok(()) }
     }
 
     fn sync(&mut self, upto: u64) -> Result<()> {

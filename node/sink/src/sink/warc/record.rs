@@ -9,7 +9,10 @@ use super::{
     cdxj::{self, Entry},
     seen::{Digest, Original, SeenPayloads},
 };
-use crate::record::{Attachment, Capture, Envelope, Exchange, Payload, Rendering};
+use crate::{
+    record::{Attachment, Capture, Envelope, Exchange, Payload, Rendering},
+    sink::Record,
+};
 
 const REVISIT: &str = "http://netpreserve.org/warc/1.1/revisit/identical-payload-digest";
 const NOT_MODIFIED: &str = "http://netpreserve.org/warc/1.1/revisit/server-not-modified";
@@ -27,20 +30,15 @@ pub(super) struct Fetch {
 
 impl Fetch {
     /// `None` if the record has no exchange. The bodies are shared, not copied.
-    pub(super) fn new(
-        envelope: &Envelope,
-        capture: Option<&Capture>,
-        rendering: &Rendering,
-        attachment: Option<&Attachment>,
-    ) -> Option<Self> {
-        let mut envelope = envelope.clone();
+    pub(super) fn of(record: &Record) -> Option<Self> {
+        let mut envelope = record.envelope.clone();
         let exchange = envelope.exchange.take()?;
         Some(Self {
             envelope,
             exchange,
-            capture: capture.cloned(),
-            rendering: rendering.clone(),
-            attachment: attachment.cloned(),
+            capture: record.capture.clone(),
+            rendering: record.rendering.clone(),
+            attachment: record.attachment.clone(),
         })
     }
 
