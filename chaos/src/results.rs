@@ -19,7 +19,6 @@ const CALM_STEPS: u32 = 8_000;
 
 /// A bug in the controller's shell, which the checks must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Sabotage {
     /// No bug.
     None,
@@ -33,7 +32,6 @@ pub enum Sabotage {
 
 /// The result of one seed.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct SimResult {
     /// What happened.
     pub trace: Vec<String>,

@@ -167,19 +167,7 @@ async fn known_fingerprints_are_known_after_a_restart() {
         Command::Put { queue, messages: (from..from + 10_000).map(message).collect() }
     };
     let mut group = open(Arc::new(engine.clone()), dir.path(), GroupOptions::default()).await;
-    let config = QueueConfig {
-        max_attempts: 1,
-        max_lost: 1,
-        capacity: 1 << 20,
-        key_delay_ms: 0,
-        key_concurrency: 0,
-        retention_ms: 0,
-        unit_budget: None,
-        byte_budget: None,
-        key_unit_budget: None,
-        key_byte_budget: None,
-        finishes: false,
-    };
+    let config = QueueConfig { max_attempts: 1, max_lost: 1, capacity: 1 << 20, ..QueueConfig::default() };
     let create = Command::CreateQueue { name: "q".into(), config, spec: Bytes::new() };
     let Reply::Queue { queue, .. } = group.submit(create).await.unwrap() else { panic!("no queue") };
     for expected in [PutStatus::Accepted, PutStatus::Duplicate, PutStatus::Duplicate] {

@@ -41,7 +41,7 @@ impl Model {
     }
 
     fn step(&self) -> Option<Step> {
-        plan(&self.nodes, &self.groups, &self.rules, &self.placement).step
+        plan(&self.nodes, &self.groups, &self.rules, &self.placement, &Default::default()).step
     }
 
     /// Runs the plan to its end, and returns the number of replicas that were copied.

@@ -26,7 +26,7 @@ async fn open(dir: &Path, seat: NodeConfig, start: ClusterStart) -> Result<Clust
         secret: None,
         first_access: None,
     };
-    ClusterNode::open(DataDir::open(dir).unwrap(), seat, start, options).await
+    ClusterNode::open(DataDir::open(dir).unwrap(), seat, start, options, None).await
 }
 
 /// Closes the node and returns the cluster version that its directory requires.

@@ -74,19 +74,9 @@ impl Batch {
         self.changes.push(Change::DeleteRange(family, from.into(), to.into()));
     }
 
-    /// Appends all changes of `other`.
-    pub fn extend(&mut self, other: Batch) {
-        self.changes.extend(other.changes);
-    }
-
     /// The changes in order.
     pub fn changes(&self) -> &[Change] {
         &self.changes
-    }
-
-    /// The changes in order, taken out.
-    pub fn into_changes(self) -> Vec<Change> {
-        self.changes
     }
 
     /// Whether it would change nothing.

@@ -47,7 +47,7 @@ impl System for Dolomedes {
             Load::Failover if self.nodes < 3 => return Ok(None),
             Load::Failover => {
                 let mut seen = Samples::new()?;
-                failover::measure(&mut self.cluster, KILLS, failover::End::Killed)?
+                failover::measure(&mut self.cluster, KILLS, failover::Fault::Ended(failover::End::Killed))?
                     .gaps
                     .into_iter()
                     .for_each(|gap| seen.took(gap));

@@ -40,34 +40,21 @@ pub struct Failover {
     pub accepted: u64,
 }
 
-/// Terminates the leader of a queue's group `times` times while putting messages sequentially. Each time, restarts the
-/// node and waits for all nodes to catch up.
-///
-/// # Errors
-/// If the queue cannot be created or described.
-///
-/// # Panics
-/// If the cluster does not recover.
-pub fn measure(cluster: &mut Cluster, times: u32, how: End) -> anyhow::Result<Failover> {
-    measure_fault(cluster, times, Fault::Ended(how))
-}
-
-/// As [`measure`], but suspends the leader with SIGSTOP until a write succeeds. The client is connected to the leader if
-/// `at_leader`, and otherwise knows only the followers at first.
-///
-/// # Errors
-/// As [`measure`].
-pub fn measure_frozen(cluster: &mut Cluster, times: u32, at_leader: bool) -> anyhow::Result<Failover> {
-    measure_fault(cluster, times, Fault::Frozen { at_leader })
-}
-
+/// What happens to the leader.
 #[derive(Clone, Copy)]
-enum Fault {
+pub enum Fault {
+    /// It is terminated, and restarted.
     Ended(End),
-    Frozen { at_leader: bool },
+    /// It is suspended with SIGSTOP until a write succeeds.
+    Frozen {
+        /// Whether the client is connected to the leader. Otherwise it knows only the followers at first.
+        at_leader: bool,
+    },
 }
 
-fn measure_fault(cluster: &mut Cluster, times: u32, fault: Fault) -> anyhow::Result<Failover> {
+/// Makes the leader of a queue's group fail `times` times while putting messages sequentially. Each time, waits for all nodes
+/// to catch up, and panics if they do not.
+pub fn measure(cluster: &mut Cluster, times: u32, fault: Fault) -> anyhow::Result<Failover> {
     let runtime = Runtime::new()?;
     // The client spawns its connection tasks on this runtime.
     let _inside = runtime.enter();

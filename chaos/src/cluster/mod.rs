@@ -33,7 +33,6 @@ const CRAWL_GROUP: u32 = 1;
 
 /// The groups of a simulated cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Layout {
     /// One group, in which every node votes.
     OneGroup,
@@ -99,7 +98,6 @@ pub enum Sabotage {
 
 /// A bug planted between the shards and their coordinators and forwarders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ShardBug {
     /// Batches leave an outbox before their receiver has confirmed them.
     OutboxCompletedEarly,

@@ -146,8 +146,13 @@ async fn control(world: Arc<World>) {
                     if state.draining.contains(node) { DesiredState::Drain } else { DesiredState::Any };
                 (*node, NodeState { silent_ms: at.elapsed().as_millis() as u64, wish })
             };
-            let plan =
-                plan(&heard.iter().map(node_state).collect(), &groups, &controller.rules, &state.placement);
+            let plan = plan(
+                &heard.iter().map(node_state).collect(),
+                &groups,
+                &controller.rules,
+                &state.placement,
+                &Default::default(),
+            );
             let are_stable = groups.values().all(|group| group.leader.is_some() && !group.changing);
             if plan.step.is_none() && plan.moving.is_none() && are_stable {
                 state.settled_at = Some(Instant::now());

@@ -262,7 +262,10 @@ impl Crawler {
                 self.later.push((connected + took_ms, Event::Fetched { host, lease, work, answer }));
             }
             Start::Settle { host, lease, work, reason } => {
-                self.later.push((context.at.true_ms, Event::Settled { host, lease, work, reason }));
+                self.later.push((
+                    context.at.true_ms,
+                    Event::Settled { host, lease, work, reason: reason.as_str() },
+                ));
             }
         }
         Ok(())

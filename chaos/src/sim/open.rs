@@ -71,13 +71,8 @@ fn open_job(world: &mut World, log: &mut Log<Option<Waiter>>) -> Result<(QueueId
         max_lost: u32::MAX,
         capacity: 1 << 40,
         key_delay_ms: world.plan.delay_ms,
-        key_concurrency: 0,
-        retention_ms: 0,
-        unit_budget: None,
-        byte_budget: None,
-        key_unit_budget: None,
-        key_byte_budget: None,
         finishes: true,
+        ..QueueConfig::default()
     };
     let stored = log::state(&world.disk).queue_by_name(JOB)?;
     let Some(queue) = stored else {

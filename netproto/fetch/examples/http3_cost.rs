@@ -44,12 +44,15 @@ async fn main() -> Result<()> {
     let mut output = BufReader::new(server.stdout.take().ok_or("no output")?).lines();
     let address: SocketAddr = output.next_line().await?.ok_or("the server did not start")?.parse()?;
     let url = Url::parse(&format!("https://{HOST}:{}/page", address.port()))?;
-    let fetcher = Fetcher::new(FetcherConfig {
-        allow_nets: vec![address.ip().into()],
-        ca_pem: Some(made.cert.pem().into_bytes()),
-        resolver: Some(Arc::new(Zone)),
-        ..FetcherConfig::default()
-    })?;
+    let fetcher = Fetcher::new(
+        FetcherConfig {
+            allow_nets: vec![address.ip().into()],
+            ca_pem: Some(made.cert.pem().into_bytes()),
+            resolver: Some(Arc::new(Zone)),
+            ..FetcherConfig::default()
+        },
+        &Default::default(),
+    )?;
     fetch(fetcher.clone(), url.clone()).await?;
 
     let mut shares = Vec::new();

@@ -41,7 +41,6 @@ struct Busy {
 
 /// Numbers of requests.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct AddressLoad {
     /// In flight or waiting.
     pub requests: usize,

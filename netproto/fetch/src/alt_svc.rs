@@ -21,7 +21,6 @@ pub enum AltSvc {
 
 /// Another endpoint that serves the origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Alternative {
     /// The ALPN id as written, such as `h3`. Its percent-encoding is canonical, so ids compare as strings.
     pub protocol: String,

@@ -40,7 +40,6 @@ impl Default for Limits {
 
 /// Why a body is truncated. The bytes that were kept are a prefix of the full body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Cut {
     /// [`Limits::wire_bytes`] was reached.
     WireSize,

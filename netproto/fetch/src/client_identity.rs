@@ -17,7 +17,6 @@ pub struct ClientIdentity(Arc<CertifiedKey>);
 
 /// Why PEM text is not a [`ClientIdentity`]. No message quotes the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum IdentityError {
     /// A section cannot be decoded.
     #[error("a PEM section is damaged or incomplete; export the file again")]

@@ -28,7 +28,6 @@ pub enum HttpVersions {
 
 /// When https URLs are fetched over HTTP/3. It requires [`HttpVersions::Auto`], TLS 1.3 and no proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Http3Mode {
     /// Where `Alt-Svc` or an HTTPS record offers it, with TCP as the fallback.
     #[default]
@@ -39,9 +38,8 @@ pub enum Http3Mode {
     Off,
 }
 
-/// The HTTP/3 and TLS settings for [`super::Fetcher::with_transport`].
+/// The HTTP/3 and TLS settings for [`super::Fetcher::new`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct TransportOptions {
     /// When HTTP/3 is used.
     pub http3: Http3Mode,

@@ -35,8 +35,6 @@ const MAX_HEADER_BYTES: usize = 7 * 1024;
 const MAX_PER_RESPONSE: usize = MAX_PER_SITE;
 /// Number of independently locked shards.
 const SHARDS: usize = 32;
-/// The first line of a serialized jar.
-const MAGIC: &str = "dolomedes-cookies 1";
 
 /// All cookies, shared by all fetches.
 #[derive(Debug)]
@@ -59,14 +57,6 @@ struct Site {
     changed: HashMap<CookieId, u64>,
     store: CookieStore,
     used: u64,
-}
-
-/// A serialized jar is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot read the saved cookies: line {line} {what}")]
-pub struct BadCookies {
-    line: usize,
-    what: &'static str,
 }
 
 impl CookieJar {
@@ -193,51 +183,6 @@ impl CookieJar {
         true
     }
 
-    /// Removes all cookies of a partition.
-    pub fn clear(&self, partition: u64) {
-        for shard in &self.shards {
-            let mut shard = lock(shard);
-            let before = shard.len();
-            shard.retain(|(of, _), _| *of != partition);
-            self.sites.fetch_sub((before - shard.len()) as u64, Ordering::Relaxed);
-        }
-    }
-
-    /// Serializes the unexpired cookies for [`CookieJar::load`], one tab-separated line each. Session cookies
-    /// are included, because a resumed crawl is the same session.
-    pub fn save(&self) -> Vec<u8> {
-        let mut lines = Vec::new();
-        for shard in &self.shards {
-            for ((partition, _), site) in lock(shard).iter() {
-                lines.extend(site.store.iter_unexpired().filter_map(|cookie| line(*partition, cookie)));
-            }
-        }
-        lines.sort_unstable();
-        lines.insert(0, MAGIC.to_owned());
-        let mut text = lines.join("\n");
-        text.push('\n');
-        text.into_bytes()
-    }
-
-    /// Adds the cookies of a serialized jar, except those that have expired.
-    ///
-    /// # Errors
-    /// Names the first invalid line. The lines before it have been added.
-    pub fn load(&self, bytes: &[u8]) -> Result<(), BadCookies> {
-        let bad = |line: usize, what| BadCookies { line: line + 1, what };
-        let text = std::str::from_utf8(bytes).map_err(|_| bad(0, "is not UTF-8"))?;
-        let mut lines = text.lines().enumerate();
-        if lines.next().is_none_or(|(_, line)| line != MAGIC) {
-            return Err(bad(0, "is not a supported format header"));
-        }
-        for (number, line) in lines {
-            let (partition, cookie, url) = parse_line(line).ok_or(bad(number, "is not a cookie"))?;
-            let site = site(&url).ok_or(bad(number, "has no host"))?;
-            self.insert((partition, site), &cookie, &url, None);
-        }
-        Ok(())
-    }
-
     fn shard(&self, key: &Key) -> MutexGuard<'_, HashMap<Key, Site>> {
         // FNV-1a: the same shard on every machine, which SipHash with its random keys would not give.
         let mut hash = 0xcbf2_9ce4_8422_2325_u64 ^ key.0;
@@ -245,16 +190,12 @@ impl CookieJar {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         let at = usize::try_from(hash % SHARDS as u64).unwrap_or(0);
-        lock(&self.shards[at])
+        self.shards[at].lock()
     }
 
     fn tick(&self) -> u64 {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }
-}
-
-fn lock(shard: &Mutex<HashMap<Key, Site>>) -> MutexGuard<'_, HashMap<Key, Site>> {
-    shard.lock()
 }
 
 /// The registrable domain of a URL's host; the host itself if it is an address, a public suffix or a name of one label.

@@ -16,7 +16,6 @@ pub(super) const TUNNEL_REFUSED: &str = "the proxy did not open a tunnel to the 
 
 /// Why an exchange produced no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum FailureKind {
     /// The URL cannot be fetched at all: wrong scheme, no host, not acceptable to HTTP.
     InvalidUrl,
@@ -59,29 +58,6 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    /// All kinds.
-    pub const ALL: [FailureKind; 19] = [
-        FailureKind::InvalidUrl,
-        FailureKind::InvalidRequest,
-        FailureKind::RefusedPort,
-        FailureKind::RefusedAddress,
-        FailureKind::Dns,
-        FailureKind::DnsFailure,
-        FailureKind::DnsTimeout,
-        FailureKind::Connect,
-        FailureKind::ConnectTimeout,
-        FailureKind::Proxy,
-        FailureKind::Tls,
-        FailureKind::TlsTimeout,
-        FailureKind::FirstByteTimeout,
-        FailureKind::IdleTimeout,
-        FailureKind::TotalTimeout,
-        FailureKind::TooSlow,
-        FailureKind::Reset,
-        FailureKind::Protocol,
-        FailureKind::HeaderTooLarge,
-    ];
-
     /// A short stable name: snake case, never changed once released.
     pub fn as_str(self) -> &'static str {
         match self {

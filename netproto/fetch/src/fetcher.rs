@@ -60,16 +60,8 @@ impl Fetcher {
     /// Creates a fetcher without sending anything or reading the DNS configuration.
     ///
     /// # Errors
-    /// Names the invalid part of the configuration.
-    pub fn new(config: FetcherConfig) -> Result<Self, ConfigError> {
-        Self::with_transport(config, &TransportOptions::default())
-    }
-
-    /// As [`Fetcher::new`], with settings for HTTP/3 and TLS.
-    ///
-    /// # Errors
-    /// Also if HTTP/3 is forced and the rest of the configuration rules it out.
-    pub fn with_transport(config: FetcherConfig, options: &TransportOptions) -> Result<Self, ConfigError> {
+    /// Names the invalid part of the configuration, or what rules out a forced HTTP/3.
+    pub fn new(config: FetcherConfig, options: &TransportOptions) -> Result<Self, ConfigError> {
         let guard = AddressGuard::new(config.allow_nets.clone());
         let resolver: Arc<dyn Resolve> = match &config.resolver {
             Some(resolver) => Arc::clone(resolver),
@@ -120,52 +112,26 @@ impl Fetcher {
         self.shared.guard.check(literal).is_ok().then(|| literal.to_canonical())
     }
 
+    /// As [`Self::send`], for a request without a body.
+    pub async fn fetch(&self, request: Request) -> Result<Fetched, FetchFailure> {
+        self.send(request, Bytes::new(), None, &|| {}).await
+    }
+
     /// Sends one request. Redirects are not followed. The request is retried only if it fails before any
     /// response, in three cases: once if the server had closed a pooled connection (RFC 9112 9.3.1), up to three times if it
     /// declines the request unprocessed, and over TCP if discovered HTTP/3 fails.
     /// If no file descriptor is free to connect, it waits for one, for up to the total deadline.
     ///
-    /// Dropping the future cancels the exchange. A user name and password in the URL are not sent.
+    /// Dropping the future cancels the exchange. A user name and password in the URL are not sent. `sent` is called each time the
+    /// request is written to a connection, which is after DNS, connect and TLS.
+    ///
+    /// If `overflow` takes the response's body, [`Fetched::body`] has only its start and [`Fetched::wire`] is empty. The sizes
+    /// and limits are those of the whole body.
     ///
     /// # Errors
-    /// If there is no response, or its body times out. A truncated or corrupt body is not an error: see
-    /// [`Fetched::truncated`].
-    pub async fn fetch(&self, request: Request) -> Result<Fetched, FetchFailure> {
-        self.fetch_notifying(request, &|| {}).await
-    }
-
-    /// As [`Fetcher::fetch`], and calls `sent` each time the request is written to a connection, which is
-    /// after DNS, connect and TLS.
-    ///
-    /// # Errors
-    /// As [`Fetcher::fetch`]. `sent` is not called if no connection was made.
-    pub async fn fetch_notifying(
-        &self,
-        request: Request,
-        sent: &(dyn Fn() + Send + Sync),
-    ) -> Result<Fetched, FetchFailure> {
-        self.send(request, Bytes::new(), sent).await
-    }
-
-    /// As [`Fetcher::fetch_notifying`], with a request body. The same cases repeat a request of any method.
-    ///
-    /// # Errors
-    /// As [`Fetcher::fetch`].
+    /// If there is no response, its body times out, or the overflow cannot write. A truncated or corrupt body is not an error:
+    /// see [`Fetched::truncated`].
     pub async fn send(
-        &self,
-        request: Request,
-        body: Bytes,
-        sent: &(dyn Fn() + Send + Sync),
-    ) -> Result<Fetched, FetchFailure> {
-        self.send_overflowing(request, body, None, sent).await
-    }
-
-    /// As [`Fetcher::send`]. If `overflow` takes the response's body, [`Fetched::body`] has only its start and
-    /// [`Fetched::wire`] is empty. The sizes and limits are those of the whole body.
-    ///
-    /// # Errors
-    /// As [`Fetcher::fetch`], and if the overflow cannot write.
-    pub async fn send_overflowing(
         &self,
         mut request: Request,
         body: Bytes,

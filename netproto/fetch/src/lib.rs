@@ -74,7 +74,7 @@ pub use fetcher::Fetcher;
 pub use names::{Http3Lookup, Http3Record, Resolve, ResolveError, ResolveErrorKind, Resolving};
 pub use overflow::{OVERFLOW_BYTES, OVERFLOW_START_BYTES, Overflow};
 pub use read::LARGE_BODIES;
-pub use static_names::{BadStaticName, StaticNames};
+pub use static_names::StaticNames;
 pub use timings::Timings;
 pub use tls::{TlsInfo, tls_config};
 pub use tls_profile::TlsProfile;

@@ -15,7 +15,7 @@ pub const OVERFLOW_START_BYTES: usize = 64 << 10;
 /// Bytes that are collected for one write.
 const WRITE_BYTES: u64 = 512 << 10;
 
-/// Takes the decoded body of one successful response. See [`Fetcher::send_overflowing`](super::Fetcher::send_overflowing).
+/// Takes the decoded body of one successful response. See [`Fetcher::send`](super::Fetcher::send).
 pub trait Overflow: Send + Sync {
     /// Whether it takes the body that begins with `start`.
     fn accepts(&self, headers: &HeaderMap, start: &[u8]) -> bool;

@@ -8,9 +8,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_fetch::{
-    AddressLimit, Deadlines, Fetcher, FetcherConfig, Request, StaticNames, TransportOptions,
-};
+use dolomedes_fetch::{AddressLimit, Deadlines, Fetcher, FetcherConfig, Request, TransportOptions};
 use futures_util::future::try_join_all;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -44,8 +42,10 @@ async fn any_failure_before_a_response_moves_on_to_the_next_address() {
                 None => std::future::pending().await,
             }
         });
-        let static_names = StaticNames::parse(["a.test=127.0.0.2", "a.test=127.0.0.1"]).unwrap();
-        let fetcher = Fetcher::new(FetcherConfig { static_names, ..trusting(&authority) }).unwrap();
+        let static_names = crate::support::static_names(&["a.test=127.0.0.2", "a.test=127.0.0.1"]);
+        let fetcher =
+            Fetcher::new(FetcherConfig { static_names, ..trusting(&authority) }, &Default::default())
+                .unwrap();
         let short = Duration::from_secs(2);
         let deadlines = Deadlines { tls: short, first_byte: short, ..patient() };
         for attempt in 0..3 {
@@ -80,10 +80,10 @@ async fn the_hosts_of_one_address_or_proxy_share_its_limit() {
             }
         })
         .await;
-        let mut options = TransportOptions::default();
-        options.address_limit = Some(AddressLimit::new(LIMIT));
+        let options =
+            TransportOptions { address_limit: Some(AddressLimit::new(LIMIT)), ..TransportOptions::default() };
         let proxy = is_proxy.then(|| url(&server.named("http", "proxy.test", "/")));
-        let fetcher = Fetcher::with_transport(FetcherConfig { proxy, ..config() }, &options).unwrap();
+        let fetcher = Fetcher::new(FetcherConfig { proxy, ..config() }, &options).unwrap();
         let hosts: Vec<String> = (1..40).map(|n| format!("h{n}.test")).chain(["127.0.0.1".into()]).collect();
         // The second round has open connections, and so needs no lookups.
         for _ in 0..2 {

@@ -60,11 +60,17 @@ async fn a_servers_own_certificate_is_trusted_for_its_name_and_dates() {
             params.not_after = date_time_ymd(years.1, 1, 1);
             let certificate = params.self_signed(&key).unwrap();
             let server = serve(&certificate, &key).await;
-            says(&Fetcher::new(trusting(&certificate)).unwrap(), &server, expected).await;
+            says(&Fetcher::new(trusting(&certificate), &Default::default()).unwrap(), &server, expected)
+                .await;
             if expected == "served" {
                 says(&fetcher(), &server, "unknown issuer").await;
                 let lookalike = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-                says(&Fetcher::new(trusting(&lookalike)).unwrap(), &server, "the certificate is").await;
+                says(
+                    &Fetcher::new(trusting(&lookalike), &Default::default()).unwrap(),
+                    &server,
+                    "the certificate is",
+                )
+                .await;
             }
         }
     }
@@ -133,7 +139,7 @@ async fn missing_intermediates_are_downloaded_once_without_the_users_headers() {
     .await;
     let mut config = trusting(&root.certificate);
     config.headers.insert("x-api-key", "secret".parse().unwrap());
-    let (client, site) = (Fetcher::new(config).unwrap(), lower.site(&as_der).await);
+    let (client, site) = (Fetcher::new(config, &Default::default()).unwrap(), lower.site(&as_der).await);
     tokio::join!(says(&client, &site, "served"), says(&client, &site, "served"));
     let other = lower.site(&as_der).await;
     says(&client, &other, "served").await;
@@ -148,7 +154,7 @@ async fn downloads_of_intermediates_are_guarded_and_bounded() {
     let moved =
         |to: &str| canned(format!("HTTP/1.1 302 Found\r\nConnection: close\r\nLocation: {to}\r\n\r\n"));
     let allow_nets = vec!["127.0.0.1/32".parse().unwrap()];
-    let client = Fetcher::new(FetcherConfig { allow_nets, ..config() }).unwrap();
+    let client = Fetcher::new(FetcherConfig { allow_nets, ..config() }, &Default::default()).unwrap();
     let refusal = "127.0.0.2 is a private address; pass `--allow-net 127.0.0.0/8` to crawl it";
     for (published, expected, connections) in [
         (&moved(&forbidden.url("/")).await, refusal, 1),

@@ -48,7 +48,7 @@ async fn each_profile_shapes_the_client_hello() {
     for (name, suites, groups, alpn) in cases {
         let fetcher = |mut options: TransportOptions| {
             options.tls_profile = TlsProfile::named(name).unwrap();
-            Fetcher::with_transport(trusting(&authority), &options)
+            Fetcher::new(trusting(&authority), &options)
         };
         let tls13 = suites.split(' ').filter(|id| id.starts_with("13")).collect::<Vec<_>>().join(" ");
         let fetched = fetcher(TransportOptions::default()).unwrap().fetch(request(tcp)).await.unwrap();
@@ -84,14 +84,14 @@ async fn a_client_certificate_is_presented_over_both_transports() {
     let tcp = web(Some(&authority), |_| page("tcp")).await.addr.port();
     let udp = Quic::start(&authority, |_| vec![ok()]).port;
     for (mut options, port) in [(TransportOptions::default(), tcp), (force(), udp)] {
-        let anonymous = Fetcher::with_transport(trusting(&authority), &options).unwrap();
+        let anonymous = Fetcher::new(trusting(&authority), &options).unwrap();
         let failure = anonymous.fetch(request(port)).await.unwrap_err();
         assert!(
             failure.to_string().starts_with("tls: the server requires a client certificate"),
             "{failure}"
         );
         options.identity = Some(ClientIdentity::from_pem(&(certificate.pem() + &key)).unwrap());
-        let known = Fetcher::with_transport(trusting(&authority), &options).unwrap();
+        let known = Fetcher::new(trusting(&authority), &options).unwrap();
         assert_eq!(known.fetch(request(port)).await.unwrap().status, 200);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dolomedes_fetch::{
-    Deadlines, DnsConfig, Fetcher, FetcherConfig, HttpVersions, Request, Resolve, Resolving, StaticNames,
+    Deadlines, DnsConfig, Fetcher, FetcherConfig, HttpVersions, Request, Resolve, Resolving,
 };
 use futures_util::future::join_all;
 use tokio::{
@@ -43,7 +43,7 @@ async fn under_a_low_limit(test: &str) -> Option<String> {
 async fn fetchers_share_one_budget() {
     let Some(port) = under_a_low_limit("fetchers_share_one_budget").await else { return };
     let fetchers = [HttpVersions::Auto, HttpVersions::Http1, HttpVersions::Http2]
-        .map(|http| Fetcher::new(FetcherConfig { http, ..config() }).unwrap());
+        .map(|http| Fetcher::new(FetcherConfig { http, ..config() }, &Default::default()).unwrap());
     let tasks = (0..1500).map(|n| {
         let (fetcher, request) = (fetchers[n % 3].clone(), get(&format!("http://h{n}.test:{port}/")));
         tokio::spawn(async move { fetcher.fetch(request).await })
@@ -93,9 +93,11 @@ async fn queueing_is_not_a_timeout() {
     // First all pool slots are taken, then all lookups.
     for (blockers, concurrency) in [(42, 256), (1, 1)] {
         let dns = DnsConfig { concurrency, ..DnsConfig::default() };
-        let fetcher =
-            Fetcher::new(FetcherConfig { resolver: Some(std::sync::Arc::new(Stuck)), dns, ..config() })
-                .unwrap();
+        let fetcher = Fetcher::new(
+            FetcherConfig { resolver: Some(std::sync::Arc::new(Stuck)), dns, ..config() },
+            &Default::default(),
+        )
+        .unwrap();
         let request = |host: &str, limit| Request {
             deadlines: Deadlines { dns: limit, total: limit * 9 / 8, ..patient() },
             ..get(&format!("http://{host}.example:{port}/"))
@@ -114,7 +116,7 @@ async fn queueing_is_not_a_timeout() {
 }
 
 fn two_addresses() -> FetcherConfig {
-    let static_names = StaticNames::parse(["*.test=127.0.0.1", "*.test=127.0.0.2"]).unwrap();
+    let static_names = crate::support::static_names(&["*.test=127.0.0.1", "*.test=127.0.0.2"]);
     FetcherConfig { static_names, ..config() }
 }
 
@@ -129,7 +131,7 @@ async fn the_next_address_is_tried_when_one_hangs_or_refuses() {
                 read_head(&mut stream).await;
                 stream.write_all(&response("", b"ok")).await.unwrap();
             });
-        let fetched = Fetcher::new(two_addresses())
+        let fetched = Fetcher::new(two_addresses(), &Default::default())
             .unwrap()
             .fetch(get(&server.named("http", "a.test", "/")))
             .await
@@ -141,8 +143,8 @@ async fn the_next_address_is_tried_when_one_hangs_or_refuses() {
 #[tokio::test]
 async fn failover_ends_at_the_connect_deadline() {
     let (hanging, _held, _listener) = deaf().await;
-    let static_names = StaticNames::parse(["a.test=127.0.0.1"; 3]).unwrap();
-    let fetcher = Fetcher::new(FetcherConfig { static_names, ..config() }).unwrap();
+    let static_names = crate::support::static_names(&["a.test=127.0.0.1"; 3]);
+    let fetcher = Fetcher::new(FetcherConfig { static_names, ..config() }, &Default::default()).unwrap();
     let deadlines = Deadlines { connect: Duration::from_millis(300), ..patient() };
     let request = Request { deadlines, ..get(&format!("http://a.test:{}/", hanging.port())) };
     assert_eq!(kind(fetcher.fetch(request).await), "connect_timeout");
@@ -163,7 +165,10 @@ async fn the_address_of_a_host_is_its_lowest_permitted_one() {
         (stuck, "stuck.example", None),
     ] {
         let target = url(&format!("http://{host}/"));
-        let found = Fetcher::new(config).unwrap().address_of(&target, Duration::from_millis(10)).await;
+        let found = Fetcher::new(config, &Default::default())
+            .unwrap()
+            .address_of(&target, Duration::from_millis(10))
+            .await;
         assert_eq!(found, last.map(|last| [127, 0, 0, last].into()), "{host}");
     }
 }

@@ -71,8 +71,6 @@ fn order_replacement_and_removal() {
     assert!(set(&jar, 1, "http://a.test/", &["a=4; Path=/"]));
     assert!(set(&jar, 1, "http://a.test/", &["b=; Path=/; Max-Age=0"]));
     assert_eq!(sent(&jar, 1, "http://a.test/d/"), "c=3; a=4");
-    jar.clear(1);
-    assert_eq!(sent(&jar, 1, "http://a.test/d/"), "");
     assert!(!set(&jar, 1, "http://a.test/", &[]));
 }
 
@@ -93,31 +91,6 @@ fn is_bounded() {
     let left = (0..2000).filter(|i| !sent(&jar, 1, &format!("http://s{i}.example/")).is_empty()).count();
     assert!((1..=64).contains(&left), "{left} sites");
     assert_eq!(sent(&jar, 1, "http://s1999.example/"), "n=v");
-}
-
-#[test]
-fn saved_and_loaded() {
-    let jar = CookieJar::new(100);
-    set(&jar, 1, "http://a.example.com/d/p", &["host=1", "dom=2; Domain=example.com; Path=/; Max-Age=1000"]);
-    set(&jar, 7, "https://b.test/x;y=1/p", &["s=\"q=1\"; Secure; HttpOnly", "gone=1; Max-Age=0"]);
-    let saved = jar.save();
-    let other = CookieJar::new(100);
-    other.load(&saved).unwrap();
-    assert_eq!(other.save(), saved);
-    for (partition, to) in [
-        (1, "http://a.example.com/d/q"),
-        (1, "http://c.example.com/"),
-        (1, "http://a.example.com/"),
-        (7, "https://b.test/x;y=1/q"),
-        (7, "http://b.test/x;y=1/q"),
-        (7, "http://a.example.com/d/q"),
-    ] {
-        assert_eq!(sent(&other, partition, to), sent(&jar, partition, to), "{to}");
-    }
-    assert_eq!(sent(&other, 7, "https://b.test/x;y=1/q"), "s=\"q=1\"");
-    for bad in [&b""[..], b"\xff", b"something else\n", b"dolomedes-cookies 1\nx\ty\n"] {
-        assert!(other.load(bad).is_err());
-    }
 }
 
 #[test]

@@ -25,7 +25,7 @@ impl Resolve for Silent {
 #[tokio::test]
 async fn dns() {
     let config = FetcherConfig { resolver: Some(Arc::new(Silent)), ..config() };
-    let fetcher = Fetcher::new(config).unwrap();
+    let fetcher = Fetcher::new(config, &Default::default()).unwrap();
     let request = Request { deadlines: Deadlines { dns: SHORT, ..patient() }, ..get("http://a.example/") };
     let failure = fetcher.fetch(request).await.unwrap_err();
     assert_eq!(failure.kind.as_str(), "dns_timeout");

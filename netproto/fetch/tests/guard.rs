@@ -9,7 +9,7 @@ use std::{
 };
 
 use dolomedes_fetch::{
-    FailureKind, Fetcher, FetcherConfig, Resolve, ResolveError, ResolveErrorKind, Resolving, StaticNames,
+    FailureKind, Fetcher, FetcherConfig, Resolve, ResolveError, ResolveErrorKind, Resolving,
     guard::{AddressGuard, special},
 };
 
@@ -68,7 +68,8 @@ fn urls() {
 #[tokio::test]
 async fn the_loopback_is_refused_unless_allowed() {
     let server = web(None, |_| page("here")).await;
-    let closed = Fetcher::new(FetcherConfig { allow_nets: Vec::new(), ..config() }).unwrap();
+    let closed =
+        Fetcher::new(FetcherConfig { allow_nets: Vec::new(), ..config() }, &Default::default()).unwrap();
     for target in [
         server.url("/"),
         format!("http://[::ffff:127.0.0.1]:{}/", server.addr.port()),
@@ -78,7 +79,7 @@ async fn the_loopback_is_refused_unless_allowed() {
         assert_eq!(kind(closed.fetch(get(&target)).await), "refused_address", "{target}");
     }
     assert_eq!(server.connections(), 0);
-    let open = Fetcher::new(config()).unwrap();
+    let open = Fetcher::new(config(), &Default::default()).unwrap();
     let fetched = open.fetch(get(&server.url("/"))).await.unwrap();
     assert_eq!((&fetched.body[..], fetched.remote_addr), (&b"here"[..], Some(server.addr)));
 }
@@ -108,7 +109,8 @@ fn zone(addresses: &[&str]) -> Arc<Zone> {
 #[tokio::test]
 async fn names_are_checked_by_their_resolved_addresses() {
     let resolver = zone(&["10.0.0.1", "169.254.169.254", "::ffff:192.168.0.1"]);
-    let fetcher = Fetcher::new(FetcherConfig { resolver: Some(resolver), ..config() }).unwrap();
+    let fetcher =
+        Fetcher::new(FetcherConfig { resolver: Some(resolver), ..config() }, &Default::default()).unwrap();
     let failure = fetcher.fetch(get("http://rebind.example/")).await.unwrap_err();
     assert_eq!(failure.kind, FailureKind::RefusedAddress);
     assert!(failure.message.contains("rebind.example") && failure.message.contains("private"), "{failure}");
@@ -116,7 +118,8 @@ async fn names_are_checked_by_their_resolved_addresses() {
     // Of several addresses only the permitted ones are dialled.
     let server = canned(response("", b"ok")).await;
     let resolver = zone(&["10.0.0.1", "127.0.0.1"]);
-    let fetcher = Fetcher::new(FetcherConfig { resolver: Some(resolver), ..config() }).unwrap();
+    let fetcher =
+        Fetcher::new(FetcherConfig { resolver: Some(resolver), ..config() }, &Default::default()).unwrap();
     let fetched = fetcher.fetch(get(&server.named("http", "mixed.example", "/"))).await.unwrap();
     assert_eq!(fetched.remote_addr, Some(server.addr));
 }
@@ -125,7 +128,7 @@ async fn names_are_checked_by_their_resolved_addresses() {
 async fn dns_failures_are_classified_and_cached() {
     let resolver = zone(&[]);
     let config = FetcherConfig { resolver: Some(Arc::clone(&resolver) as Arc<dyn Resolve>), ..config() };
-    let fetcher = Fetcher::new(config).unwrap();
+    let fetcher = Fetcher::new(config, &Default::default()).unwrap();
     assert_eq!(kind(fetcher.fetch(get("http://none.example/")).await), "dns");
     assert_eq!(kind(fetcher.fetch(get("http://empty.example/")).await), "dns");
     for _ in 0..3 {
@@ -136,14 +139,13 @@ async fn dns_failures_are_classified_and_cached() {
 
 #[test]
 fn static_names() {
-    let table = StaticNames::parse([
+    let table = crate::support::static_names(&[
         "a.test=10.0.0.1",
         "*.test=10.0.0.2",
         "*.x.test=10.0.0.3",
         "B.org=::1",
-        "b.org=[::2]",
-    ])
-    .unwrap();
+        "b.org=::2",
+    ]);
     let get =
         |name: &str| table.get(name).map(|found| found.iter().map(IpAddr::to_string).collect::<Vec<_>>());
     for (name, expected) in [
@@ -160,16 +162,4 @@ fn static_names() {
     ] {
         assert_eq!(get(name), expected.map(|all| all.into_iter().map(str::to_owned).collect()), "{name}");
     }
-    for bad in ["", "a.test", "a.test=", "a.test=localhost", "=127.0.0.1", "*.=127.0.0.1", "a/b=127.0.0.1"] {
-        assert!(StaticNames::parse([bad]).is_err(), "{bad}");
-    }
-}
-
-#[test]
-fn names_of_failures_are_unique_and_stable_in_form() {
-    let mut names: Vec<_> = FailureKind::ALL.iter().map(|kind| kind.as_str()).collect();
-    assert!(names.iter().all(|name| name.bytes().all(|b| b.is_ascii_lowercase() || b == b'_')));
-    names.sort_unstable();
-    names.dedup();
-    assert_eq!(names.len(), FailureKind::ALL.len());
 }

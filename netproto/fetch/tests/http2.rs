@@ -20,9 +20,8 @@ const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 
 fn fetcher(per_host: u32) -> Fetcher {
-    let mut options = TransportOptions::default();
-    options.per_host = Some(per_host);
-    Fetcher::with_transport(FetcherConfig { http: HttpVersions::Http2, ..config() }, &options).unwrap()
+    let options = TransportOptions { per_host: Some(per_host), ..TransportOptions::default() };
+    Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }, &options).unwrap()
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {

@@ -12,7 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::support::{Authority, canned, config, fetcher, get, kind, page, raw, response, web};
 
 fn trusting(authority: &Authority, http: HttpVersions) -> Fetcher {
-    Fetcher::new(FetcherConfig { ca_pem: Some(authority.pem.clone()), http, ..config() }).unwrap()
+    Fetcher::new(FetcherConfig { ca_pem: Some(authority.pem.clone()), http, ..config() }, &Default::default())
+        .unwrap()
 }
 
 #[tokio::test]
@@ -52,7 +53,8 @@ async fn http2_by_alpn_and_http1_otherwise() {
 #[tokio::test]
 async fn http2_with_prior_knowledge() {
     let server = web(None, |request| page(format!("{:?}", request.version()))).await;
-    let fetcher = Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }).unwrap();
+    let fetcher =
+        Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }, &Default::default()).unwrap();
     let fetches = (0..20).map(|_| {
         let (fetcher, url) = (fetcher.clone(), server.url("/"));
         async move { fetcher.fetch(get(&url)).await }
@@ -61,7 +63,8 @@ async fn http2_with_prior_knowledge() {
         assert_eq!(&fetched.unwrap().body[..], b"HTTP/2.0");
     }
     assert_eq!(server.connections(), 1);
-    let fetched = Fetcher::new(config()).unwrap().fetch(get(&server.url("/"))).await.unwrap();
+    let fetched =
+        Fetcher::new(config(), &Default::default()).unwrap().fetch(get(&server.url("/"))).await.unwrap();
     assert_eq!(&fetched.body[..], b"HTTP/1.1");
 }
 
@@ -85,7 +88,9 @@ async fn the_first_request_of_a_connection_is_sent_again_only_if_it_was_refused_
             }
         })
         .await;
-        let fetcher = Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }).unwrap();
+        let fetcher =
+            Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }, &Default::default())
+                .unwrap();
         assert_eq!(fetcher.fetch(get(&server.url("/"))).await.is_ok(), is_fetched, "{reason} {resets}");
     }
 }
@@ -157,7 +162,7 @@ fn unusable_configurations_are_named() {
         (FetcherConfig { proxy: Some("ftp://p.test".parse().unwrap()), ..config() }, "ftp://p.test"),
         (FetcherConfig { proxy: Some("socks5://p.test".parse().unwrap()), ..config() }, "proxy"),
     ] {
-        let Err(error) = Fetcher::new(config) else { panic!("{part} is accepted") };
+        let Err(error) = Fetcher::new(config, &Default::default()) else { panic!("{part} is accepted") };
         assert!(error.to_string().contains(part), "{error}");
     }
 }
@@ -183,7 +188,7 @@ async fn request_headers() {
     let mut config = config();
     config.user_agent = "tester/1 (+http://a.test)".to_owned();
     config.headers.insert("accept-language", HeaderValue::from_static("en"));
-    let fetcher = Fetcher::new(config).unwrap();
+    let fetcher = Fetcher::new(config, &Default::default()).unwrap();
     let target = format!("http://me:secret@{}/p?q=%20#f", server.addr);
     let request = Request { headers: own, conditional: Some(conditional), ..get(&target) };
     let fetched = fetcher.fetch(request).await.unwrap();
@@ -288,7 +293,10 @@ async fn accept_encoding_is_the_users_or_suits_the_archive() {
         let mut config = config();
         config.headers.extend(own.map(|own| (http::header::ACCEPT_ENCODING, HeaderValue::from_static(own))));
         let request = Request { keep_wire, ..get(&server.url("/")) };
-        assert_eq!(Fetcher::new(config).unwrap().fetch(request).await.unwrap().body, sent);
+        assert_eq!(
+            Fetcher::new(config, &Default::default()).unwrap().fetch(request).await.unwrap().body,
+            sent
+        );
     }
 }
 

@@ -11,12 +11,15 @@ use tokio::{
 use crate::support::{Authority, Server, canned, config, get, kind, page, raw, read_head, response, web};
 
 fn via(proxy: &str, server: &Server, authority: Option<&Authority>) -> Fetcher {
-    Fetcher::new(FetcherConfig {
-        proxy: Some(format!("{proxy}://user:pw@{}", server.addr).parse().unwrap()),
-        ca_pem: authority.map(|authority| authority.pem.clone()),
-        allow_nets: Vec::new(),
-        ..config()
-    })
+    Fetcher::new(
+        FetcherConfig {
+            proxy: Some(format!("{proxy}://user:pw@{}", server.addr).parse().unwrap()),
+            ca_pem: authority.map(|authority| authority.pem.clone()),
+            allow_nets: Vec::new(),
+            ..config()
+        },
+        &Default::default(),
+    )
     .unwrap()
 }
 
@@ -110,7 +113,7 @@ async fn an_unreachable_proxy() {
         socket.local_addr().unwrap()
     };
     let config = FetcherConfig { proxy: Some(format!("http://{gone}").parse().unwrap()), ..config() };
-    let fetcher = Fetcher::new(config).unwrap();
+    let fetcher = Fetcher::new(config, &Default::default()).unwrap();
     assert_eq!(kind(fetcher.fetch(get("http://hidden.example/")).await), "proxy");
     assert_eq!(kind(fetcher.fetch(get("https://hidden.example/")).await), "proxy");
 }

@@ -39,7 +39,9 @@ impl Resolve for Late {
 async fn a_request_is_reported_sent_once_connected() {
     let (sent, seen) = <(Arc<AtomicUsize>, Arc<AtomicUsize>)>::default();
     let resolver = Late { sent: sent.clone(), seen: seen.clone() };
-    let fetcher = Fetcher::new(FetcherConfig { resolver: Some(Arc::new(resolver)), ..config() }).unwrap();
+    let fetcher =
+        Fetcher::new(FetcherConfig { resolver: Some(Arc::new(resolver)), ..config() }, &Default::default())
+            .unwrap();
     let server = raw(|mut stream| async move {
         use tokio::io::AsyncWriteExt as _;
         while read_head(&mut stream).await.is_some() {
@@ -50,7 +52,7 @@ async fn a_request_is_reported_sent_once_connected() {
     let tell = || _ = sent.fetch_add(1, Ordering::SeqCst);
     for nth in 1..=3 {
         let request = get(&server.named("http", "a.example", "/"));
-        fetcher.fetch_notifying(request, &tell).await.unwrap();
+        fetcher.send(request, Default::default(), None, &tell).await.unwrap();
         assert_eq!(sent.load(Ordering::SeqCst), nth);
     }
     // Only the first needed a name, and had not gone out by then.
@@ -65,7 +67,7 @@ async fn a_request_is_not_reported_sent_without_a_connection() {
     refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let free = refusing.local_addr().unwrap();
     let request = get(&format!("http://{free}/"));
-    assert_eq!(kind(fetcher().fetch_notifying(request, &tell).await), "connect");
+    assert_eq!(kind(fetcher().send(request, Default::default(), None, &tell).await), "connect");
     assert_eq!(sent.load(Ordering::SeqCst), 0);
 }
 
@@ -91,7 +93,8 @@ async fn a_request_is_reported_sent_once_a_stream_is_available() {
         }
     })
     .await;
-    let fetcher = Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }).unwrap();
+    let fetcher =
+        Fetcher::new(FetcherConfig { http: HttpVersions::Http2, ..config() }, &Default::default()).unwrap();
     // Learn the server's limit on concurrent streams.
     fetcher.fetch(get(&server.url("/"))).await.unwrap();
     let (slow, slow_url) = (fetcher.clone(), get(&server.url("/slow")));
@@ -101,7 +104,7 @@ async fn a_request_is_reported_sent_once_a_stream_is_available() {
     let sent = Arc::new(AtomicUsize::new(0));
     let (tell, next_url) = (sent.clone(), get(&server.url("/next")));
     let next = tokio::spawn(async move {
-        fetcher.fetch_notifying(next_url, &|| _ = tell.fetch_add(1, Ordering::SeqCst)).await
+        fetcher.send(next_url, Default::default(), None, &|| _ = tell.fetch_add(1, Ordering::SeqCst)).await
     });
     // Let any pending notification run.
     for _ in 0..100 {

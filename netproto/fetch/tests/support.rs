@@ -27,13 +27,13 @@ use url::Url;
 pub(crate) fn config() -> FetcherConfig {
     FetcherConfig {
         allow_nets: vec!["127.0.0.0/8".parse().unwrap()],
-        static_names: StaticNames::parse(["*.test=127.0.0.1"]).unwrap(),
+        static_names: static_names(&["*.test=127.0.0.1"]),
         ..FetcherConfig::default()
     }
 }
 
 pub(crate) fn fetcher() -> Fetcher {
-    Fetcher::new(config()).unwrap()
+    Fetcher::new(config(), &Default::default()).unwrap()
 }
 
 pub(crate) fn url(text: &str) -> Url {
@@ -135,6 +135,15 @@ pub(crate) async fn canned(response: impl Into<Vec<u8>>) -> Server {
         }
     })
     .await
+}
+
+/// Each entry is `NAME=ADDRESS`.
+pub(crate) fn static_names(entries: &[&str]) -> StaticNames {
+    let mut names = StaticNames::default();
+    for (name, address) in entries.iter().map(|entry| entry.split_once('=').unwrap()) {
+        names.insert(name, address.parse().unwrap());
+    }
+    names
 }
 
 /// A response with these headers (each line ended by CRLF) and a correct length.

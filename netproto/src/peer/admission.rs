@@ -3,7 +3,6 @@
 
 use std::{
     collections::HashMap,
-    fmt,
     sync::{Arc, OnceLock},
 };
 
@@ -100,15 +99,6 @@ pub struct Gate {
     mutual: bool,
     membership: Arc<dyn Membership>,
     table: Table,
-}
-
-impl fmt::Debug for Gate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Gate")
-            .field("local", &self.local)
-            .field("mutual", &self.mutual)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Gate {

@@ -82,7 +82,7 @@ impl Entry {
         for line in [&self.control, &self.large, &self.append, &self.snapshot, &self.tunnels] {
             line.close();
         }
-        self.path.state().set_route(Route::Direct);
+        self.path.state.lock().set_route(Route::Direct);
     }
 }
 

@@ -49,7 +49,6 @@ const MAX_RELAYS: usize = 3;
 
 /// What a node knows about a peer that answers its probes.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PeerInfo {
     /// Without the time in queues.
     pub round_trip: Duration,
@@ -106,7 +105,7 @@ impl PathMonitor {
             is_blocked: false,
         };
         if let Some(path) = self.peers.path(from) {
-            let state = path.state();
+            let state = path.state.lock();
             reply.wants_tunnels = state.reply.is_none() || !state.route.is_direct();
             reply.is_blocked = state.is_blocked;
             if state.reply.is_none() {
@@ -128,7 +127,7 @@ impl PathMonitor {
     pub fn peers(&self) -> BTreeMap<NodeNumber, PeerInfo> {
         let mut peers = BTreeMap::new();
         for Entry { path, .. } in self.peers.entries() {
-            let state = path.state();
+            let state = path.state.lock();
             let Some(reply) = &state.reply else { continue };
             let info = PeerInfo {
                 round_trip: state.round_trips.shortest().unwrap_or_default(),
@@ -159,7 +158,7 @@ impl PathMonitor {
     /// The longest of those.
     pub fn distance(&self) -> Duration {
         self.peers.max_over_paths(|path| {
-            let state = path.state();
+            let state = path.state.lock();
             state
                 .reply
                 .as_ref()
@@ -222,7 +221,7 @@ impl PathMonitor {
             };
             retry = RETRY;
             let is_rarely_called = self.is_worker && reply.is_worker;
-            let mut is_changing = !peer.path.state().round_trips.is_steady();
+            let mut is_changing = !peer.path.state.lock().round_trips.is_steady();
 
             if !is_rarely_called {
                 // A peer also asks once when it has just not yet probed this node.
@@ -253,23 +252,25 @@ impl PathMonitor {
         let path = &peer.path;
         let bytes = path.bytes();
         // A firewall may refuse new connections while it lets the old ones go on.
-        let is_in_doubt = std::mem::take(&mut path.state().has_failed_to_connect) && path.route().is_direct();
+        let is_in_doubt =
+            std::mem::take(&mut path.state.lock().has_failed_to_connect) && path.route().is_direct();
         let is_closed = is_in_doubt && !works(peer, Route::Direct).await;
         if !is_closed && let Some((reply, round_trip)) = probe(&peer.control, PROBE).await {
             path.record_round_trip(round_trip);
-            path.state().reply = Some(reply.clone());
+            path.state.lock().reply = Some(reply.clone());
             return Some(reply);
         }
 
-        if !is_closed && path.bytes() - bytes > crate::deadline::MIN_RATE && path.state().reply.is_some() {
+        if !is_closed && path.bytes() - bytes > crate::deadline::MIN_RATE && path.state.lock().reply.is_some()
+        {
             // The probe is waiting behind a transfer.
             path.record_round_trip(PROBE_TIMEOUT);
             return None;
         }
 
-        path.state().reply = None;
+        path.state.lock().reply = None;
         let route = self.find_tunnel(peer).await.unwrap_or_default();
-        path.state().set_route(route.clone());
+        path.state.lock().set_route(route.clone());
         if !route.is_direct() {
             tracing::info!(
                 node = path.node,
@@ -298,7 +299,7 @@ impl PathMonitor {
     async fn find_relay(&self, peer: &Entry) -> Option<Route> {
         let mut relays = self.peers.entries();
         relays.retain(|relay| {
-            let state = relay.path.state();
+            let state = relay.path.state.lock();
             state.route.is_direct() && state.reply.as_ref().is_some_and(|reply| !reply.is_worker)
         });
 
@@ -336,15 +337,15 @@ impl Recheck {
 
         if matches!(route, Route::Relay(..)) && path.has_offer() && works(peer, Route::Reverse).await {
             // The connections through the relay may go on.
-            path.state().route = Route::Reverse;
+            path.state.lock().route = Route::Reverse;
             peer.control.release_if_unused();
         }
         if works(peer, Route::Direct).await {
             tracing::info!(node = path.node, address = path.address, "a node's address works again");
-            path.state().set_route(Route::Direct);
+            path.state.lock().set_route(Route::Direct);
             return;
         }
-        path.state().is_blocked = true;
+        path.state.lock().is_blocked = true;
         self.due = Some(Instant::now() + RECHECK.delay(self.failures));
         self.failures = self.failures.saturating_add(1);
     }

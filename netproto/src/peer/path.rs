@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -63,7 +63,7 @@ pub(crate) struct Path {
     pub(super) heard: Notify,
     offered: Notify,
     bytes: AtomicU64,
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
@@ -113,21 +113,17 @@ impl Path {
         Self::new(ANY_NODE, address, false)
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(crate) fn route(&self) -> Route {
-        self.state().route.clone()
+        self.state.lock().route.clone()
     }
 
     /// Zero until it is measured.
     pub(crate) fn round_trip(&self) -> Duration {
-        self.state().round_trips.typical().unwrap_or_default()
+        self.state.lock().round_trips.typical().unwrap_or_default()
     }
 
     pub(crate) fn record_round_trip(&self, sample: Duration) {
-        self.state().round_trips.record(sample);
+        self.state.lock().round_trips.record(sample);
     }
 
     pub(super) fn count(&self, bytes: usize) {
@@ -141,7 +137,7 @@ impl Path {
 
     /// See [`deadline::extend`].
     pub(super) fn extend(&self, local: Duration) -> Duration {
-        deadline::extend(local, self.state().round_trips.typical().unwrap_or(deadline::UNMEASURED))
+        deadline::extend(local, self.state.lock().round_trips.typical().unwrap_or(deadline::UNMEASURED))
     }
 
     /// Awaits `work` for `local`, extended by the round trip, which the work itself may measure.
@@ -170,9 +166,9 @@ impl Path {
         let late = || Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {limit:?}")));
         let result = self.within(limit, Box::pin(step)).await.unwrap_or_else(late);
         match result {
-            Ok(_) => self.state().round_trips.record_handshake(started.elapsed()),
+            Ok(_) => self.state.lock().round_trips.record_handshake(started.elapsed()),
             Err(_) => {
-                self.state().has_failed_to_connect = true;
+                self.state.lock().has_failed_to_connect = true;
                 self.doubted.notify_one();
             }
         }
@@ -187,7 +183,7 @@ impl Path {
         max_silence: Duration,
     ) -> io::Result<Box<dyn Stream>> {
         let (max_silence, bypass) = if route.is_direct() {
-            (max_silence, self.state().bypass.clone())
+            (max_silence, self.state.lock().bypass.clone())
         } else {
             (MAX_TUNNEL_SILENCE, CancellationToken::new())
         };
@@ -206,7 +202,7 @@ impl Path {
                 tunnel::open_relayed(lane, self.node).await.map_err(io::Error::other)?
             }
         };
-        Ok(Box::new(tunnel::into_stream(frames, self.state().tunnels.clone())))
+        Ok(Box::new(tunnel::into_stream(frames, self.state.lock().tunnels.clone())))
     }
 
     async fn dial(&self) -> io::Result<TcpStream> {
@@ -221,7 +217,7 @@ impl Path {
 
     /// Keeps a reverse tunnel for a later connection. It displaces those of a connection that has died unnoticed.
     pub(super) fn add_offer(&self, offer: PeerStream) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.offers.retain(|offer| !offer.frames.is_closed());
         state.offers.push_front(offer);
         state.offers.truncate(tunnel::OFFERS);
@@ -232,14 +228,14 @@ impl Path {
     }
 
     pub(super) fn has_offer(&self) -> bool {
-        self.state().offers.iter().any(|offer| !offer.frames.is_closed())
+        self.state.lock().offers.iter().any(|offer| !offer.frames.is_closed())
     }
 
     async fn take_offer(&self) -> io::Result<PeerStream> {
         loop {
             let offered = self.offered.notified();
             {
-                let offers = &mut self.state().offers;
+                let offers = &mut self.state.lock().offers;
                 // A closed one stays until the node returns, so that nobody waits for a node that has stopped.
                 if offers.front().is_some_and(|newest| newest.frames.is_closed()) {
                     return Err(io::Error::new(

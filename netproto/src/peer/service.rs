@@ -1,6 +1,5 @@
 //! The peer service: passes requests and streams through the [`Gate`] to a [`Handler`].
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -44,12 +43,6 @@ pub fn service(
 pub struct PeerEndpoint {
     local: Member,
     handler: Arc<dyn Handler>,
-}
-
-impl fmt::Debug for PeerEndpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerEndpoint").finish_non_exhaustive()
-    }
 }
 
 #[tonic::async_trait]
@@ -103,12 +96,6 @@ impl Peer for PeerEndpoint {
 pub struct ResponseStream {
     outgoing: Outgoing,
     _admitted: Admitted,
-}
-
-impl fmt::Debug for ResponseStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ResponseStream").finish_non_exhaustive()
-    }
 }
 
 impl Stream for ResponseStream {

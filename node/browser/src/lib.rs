@@ -3,8 +3,6 @@
 //!
 //! Time is real, because Chromium's virtual time would run ahead of workers and animation frames. The client is our own,
 //! because no crate speaks the protocol over a pipe.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,8 +1,6 @@
 //! One job on one node: its configuration, the crawl loop, and the policies that it applies.
 //!
 //! Its modules are layers, listed in `tests/tests/suite/layers.rs`. None imports from a higher one.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,6 +1,4 @@
 //! What a crawl reads from URLs and documents: canonical URLs and scope, links, sitemaps and traps. All of it is pure.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -42,12 +42,6 @@ fn parse(text: &str) -> anyhow::Result<(CrawlOptions, Document)> {
     Ok((options, document))
 }
 
-/// Refuses keys that are not job options.
-pub fn check_job_keys<'k>(mut keys: impl Iterator<Item = &'k str>) -> anyhow::Result<()> {
-    let known = job_keys();
-    keys.try_for_each(|key| check_key(key, &known))
-}
-
 /// The names of all job options.
 pub fn job_keys() -> Vec<String> {
     known_keys(JobOptions::augment_args(clap::Command::new("job")))

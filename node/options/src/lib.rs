@@ -1,7 +1,5 @@
 //! Options before validation: [`options`] (flags and file keys, which share names), the files that hold them, and their
 //! units and secrets. Also the process's [`clock`].
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

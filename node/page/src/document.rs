@@ -127,8 +127,9 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn is_element(&self) -> bool {
-        static TEST: LazyLock<Option<xpath::XPath>> =
-            LazyLock::new(|| xpath::XPath::compile("boolean(self::*)", &BTreeMap::new()).ok());
+        static TEST: LazyLock<Option<xpath::XPath>> = LazyLock::new(|| {
+            xpath::XPath::compile("boolean(self::*)", &BTreeMap::new(), &Default::default()).ok()
+        });
         match self {
             Self::Html(_) => true,
             Self::XPath(tree, node) => TEST

@@ -1,7 +1,5 @@
 //! Decides from what a pass over a site has seen which items are gone, which are held back and why, and which pages to read again.
 //! Every file is a core; `crawl::reconcile` does the I/O. docs/recrawl.md describes the rules.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 mod absences;
 mod census;

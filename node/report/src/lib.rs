@@ -1,6 +1,4 @@
 //! The findings in a crawl's output, as JSON or as one HTML page. docs/why.md describes them.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -1,6 +1,4 @@
 //! What a crawl's output means: the format of its lines, their one reader, and which line of a page or item counts.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

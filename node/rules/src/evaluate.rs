@@ -30,29 +30,11 @@ const ITEM_OVERHEAD: usize = 128;
 /// Extracts items, links and content from a page. Problems are reported in the result, on an item or as a note.
 pub fn extract(page: &Page<'_>, rules: Option<&RuleSet>, content: Option<Content>) -> Extraction {
     let Results { mut extraction, requests, .. } =
-        extract_response(page, None, &Request::default(), rules, content, false);
+        extract_visit(page, Visit::of(&Request::default()), rules, content, false);
     let plain = requests.into_iter().filter(|it| it.request.is_plain());
     extraction.follow.extend(plain.map(|it| Follow { url: it.url, priority: it.priority }));
     extraction.drop_routes();
     extraction
-}
-
-/// As [`extract`], for the response to `request`. Its links keep their routes. Reads the page's metadata if `wants_metadata`.
-pub fn extract_response(
-    page: &Page<'_>,
-    headers: Option<&Headers>,
-    request: &Request,
-    rules: Option<&RuleSet>,
-    content: Option<Content>,
-    wants_metadata: bool,
-) -> Results {
-    extract_visit(
-        page,
-        Visit { headers, request, today: None, failure: None, answers: &[] },
-        rules,
-        content,
-        wants_metadata,
-    )
 }
 
 /// How a page was fetched.
@@ -70,7 +52,14 @@ pub struct Visit<'a> {
     pub answers: &'a [Answer],
 }
 
-/// As [`extract_response`], with all that is known about the visit.
+impl<'a> Visit<'a> {
+    /// A saved response to `request`.
+    pub fn of(request: &'a Request) -> Self {
+        Self { headers: None, request, today: None, failure: None, answers: &[] }
+    }
+}
+
+/// As [`extract`], for a response. Its links keep their routes. Reads the page's metadata if `wants_metadata`.
 pub fn extract_visit(
     page: &Page<'_>,
     visit: Visit<'_>,

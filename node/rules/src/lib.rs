@@ -2,8 +2,6 @@
 //!
 //! [`RuleSet::parse`] compiles a rule file and [`extract`] applies it to a page. Both are pure. Extraction is
 //! CPU-bound and needs a thread with an 8 MiB stack.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -41,7 +39,7 @@ pub use dolomedes_page::{
     typed::{Extract, ValueType},
     xpath,
 };
-pub use evaluate::{Visit, extract, extract_response, extract_visit};
+pub use evaluate::{Visit, extract, extract_visit};
 pub use expect::{Bounds, Profile};
 pub use listing::{Ending, Layout, ListingPage};
 pub use output::{Data, Extraction, FieldError, Follow, Item, Results, RuleCounts, UNDECODABLE};

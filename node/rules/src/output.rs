@@ -12,7 +12,7 @@ use super::{ListingPage, Planned};
 /// The error of a field with bytes that are invalid in the page's encoding.
 pub const UNDECODABLE: &str = "it has bytes that are invalid in the page's charset";
 
-/// An [`Extraction`] with what that released type cannot hold.
+/// An [`Extraction`], and what else a crawl needs to know of the page.
 #[derive(Debug, Default)]
 pub struct Results {
     /// Its `follow` has the plain links.

@@ -103,11 +103,6 @@ impl RuleSet {
             && Url::parse_as_written(link).is_ok_and(|url| self.excluded.accepts_url(&url))
     }
 
-    /// Whether any rule matches the page. Does not parse the body.
-    pub fn applies(&self, page: &Page<'_>) -> bool {
-        self.applies_to(page, &Request::default())
-    }
-
     /// The same for the response to a request.
     pub fn applies_to(&self, page: &Page<'_>, request: &Request) -> bool {
         let format = page.format();

@@ -1,6 +1,4 @@
 //! The output of a crawl: records and items, and their delivery to files, databases and object stores.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

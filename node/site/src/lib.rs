@@ -1,6 +1,4 @@
 //! What is made from the records and stored bodies of a crawl: a link check, and a copy of the site in a folder.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod bodies;

@@ -247,7 +247,7 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     };
     let advertise = config.advertise.clone();
     let threads = args.raft_threads.map(usize::from);
-    let node = Arc::new(ClusterNode::open_with_threads(dir, config, start, options, threads).await?);
+    let node = Arc::new(ClusterNode::open(dir, config, start, options, threads).await?);
     if let Some(rate) = args.transfer_rate {
         node.peers().cap_transfers(rate);
     }

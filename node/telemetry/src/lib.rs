@@ -2,8 +2,6 @@
 //!
 //! The state is global to the process and set up by [`start`]. Without it, as in a program that embeds the crawler, the
 //! hooks record nothing. Each crate defines the metrics and spans of its own subject, in its `observe` module.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

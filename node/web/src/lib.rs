@@ -1,6 +1,4 @@
 //! The HTTP endpoint of `node` and `crawl`: health checks, metrics, the dashboard and the API.
-//!
-//! This crate is internal and may change in any release. Programs use the `dolomedes` crate.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

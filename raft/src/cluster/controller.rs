@@ -46,7 +46,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         every.tick().await;
         if round % LINK_ROUNDS == 0 {
             let voters = local_group_states(&shared).into_values().flat_map(|group| group.voters).collect();
-            shared.findings().update(&shared, &voters);
+            shared.findings.lock().update(&shared, &voters);
         }
         let leads = shared.leader(META) == Some(shared.number);
         if led && !leads {
@@ -85,8 +85,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         *shared.outside.lock() = own_outside;
         let Some(meta) = shared.meta() else { return };
         let Some(placement) = idle_keys::read(meta, |state| state.placement()).await else { continue };
-        let far = shared.findings().far();
-        if let Some(step) = plan::plan_near(&states, &groups, &shared.options.plan, &placement, &far).step {
+        let far = shared.findings.lock().far();
+        if let Some(step) = plan::plan(&states, &groups, &shared.options.plan, &placement, &far).step {
             tracing::info!(?step, "changing a membership");
             if let Err(reason) = execute(&shared, step.clone()).await {
                 // The next round plans again.
@@ -107,8 +107,8 @@ impl ClusterNode {
         placement: &Placement,
     ) -> Plan {
         let shared = self.shared();
-        let far = shared.findings().far();
-        plan::plan_near(&states(shared, nodes, groups), groups, &shared.options.plan, placement, &far)
+        let far = shared.findings.lock().far();
+        plan::plan(&states(shared, nodes, groups), groups, &shared.options.plan, placement, &far)
     }
 }
 
@@ -238,7 +238,7 @@ fn states(
         nodes.iter().map(|node| (node.node, &*node.address)),
         &shared.options.plan,
     );
-    shared.findings().exclude_unreachable(shared, &mut states, groups);
+    shared.findings.lock().exclude_unreachable(shared, &mut states, groups);
     // A group member without a node record must be removed.
     for voter in groups.values().flat_map(|group| group.voters.iter().chain(&group.learners)) {
         states.entry(*voter).or_insert(NodeState { silent_ms: u64::MAX, wish: DesiredState::Leave });

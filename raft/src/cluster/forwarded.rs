@@ -51,7 +51,7 @@ pub(super) enum ForwardedRequest {
     Shards(Query),
     /// See [`State::outlooks`].
     Outlooks(String),
-    /// See [`Group::submit_later`].
+    /// A command that can wait; see [`Group::submit_as`].
     SubmitLater(Box<Command>),
     /// The version and value of a checkpoint.
     VersionedCheckpoint(String),
@@ -398,21 +398,10 @@ fn put_info(to: &mut Encoder, info: &QueueInfo) {
 fn info(from: &mut Decoder<'_>) -> Result<QueueInfo, DecodeError> {
     let (id, name) = (from.uint()?, from.str()?.to_owned());
     let (config, state) = (decode_config(from)?, decode_state(from)?);
-    let counters = Counters {
-        accepted: from.uint()?,
-        duplicates: from.uint()?,
-        ready: from.uint()?,
-        delayed: from.uint()?,
-        leased: from.uint()?,
-        done: from.uint()?,
-        dead: from.uint()?,
-        retries: from.uint()?,
-        lost: from.uint()?,
-        units: from.uint()?,
-        bytes: from.uint()?,
-        keys: from.uint()?,
-        purged: from.uint()?,
-    };
+    let mut counters = Counters::default();
+    for count in shards::fields(&mut counters) {
+        *count = from.uint()?;
+    }
     let (waiting_keys, leased_keys, exhausted_keys) = (from.uint()?, from.uint()?, from.uint()?);
     Ok(QueueInfo { id, name, config, state, counters, waiting_keys, leased_keys, exhausted_keys })
 }

@@ -99,8 +99,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let (leader, hinted) = (shared.leader(META), hint.take());
         if leader == Some(shared.number) {
             shared.directory.note_contact();
-            let own = shared.vacancies().own(Instant::now());
-            shared.vacancies().hear(shared.number, own, Instant::now());
+            let own = shared.vacancies.lock().own(Instant::now());
+            shared.vacancies.lock().hear(shared.number, own, Instant::now());
             shared.on_summary(shared.number, Summary::of(&shared, shared.number));
             shared.draining.store(shared.is_to_drain(shared.number), Relaxed);
             continue;
@@ -298,7 +298,7 @@ pub(super) async fn answer(
     match ask {
         NodeRequest::Heartbeat { address, version, life, offers } => {
             shared.heartbeats.note(from);
-            shared.vacancies().hear(from, offers, Instant::now());
+            shared.vacancies.lock().hear(from, offers, Instant::now());
             if shared.directory.address(from).as_ref() != Some(&address) {
                 // Recording the address in group 0 may need the sender's own vote.
                 let entry = Entry { address: address.clone(), starts: life.starts, committed: false };

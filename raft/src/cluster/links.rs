@@ -9,7 +9,6 @@ use dolomedes_netproto::{
     deadline,
     peer::{PeerClient, monitor::PathMonitor},
 };
-use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
 use super::{
@@ -41,10 +40,6 @@ impl ClusterNode {
 impl Shared {
     pub(super) fn extend(&self, local: Duration) -> Duration {
         deadline::extend(local, self.peers.longest_round_trip())
-    }
-
-    pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.findings.lock()
     }
 }
 

@@ -41,7 +41,7 @@ pub mod worker;
 pub use self::{
     cut::{Cut, GroupCut},
     node::{ClusterError, ClusterNode, ClusterOptions, ClusterStart, FIRST_NODE, META, group_of},
-    node_config::{NodeConfig, NodeConfigError},
+    node_config::NodeConfig,
     rejection::is_removal,
     restore::{NewCluster, Restore},
     secret::SecretStore,

@@ -217,24 +217,11 @@ crate::thread_safe!(Shared {
 
 impl ClusterNode {
     /// Opens the node in `dir`. Returns once its storage is verified and its groups are running, without waiting for
-    /// leaders.
+    /// leaders. Without `threads`, it has a number of consensus threads that suits the state machine.
     ///
     /// # Errors
     /// If the storage fails or is damaged, or the directory is another node's.
     pub async fn open(
-        dir: DataDir,
-        config: NodeConfig,
-        start: ClusterStart,
-        options: ClusterOptions,
-    ) -> std::result::Result<Self, ClusterError> {
-        Self::open_with_threads(dir, config, start, options, None).await
-    }
-
-    /// As [`Self::open`], with this many consensus threads instead of a number that suits the state machine.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
-    pub async fn open_with_threads(
         dir: DataDir,
         config: NodeConfig,
         start: ClusterStart,
@@ -514,7 +501,7 @@ impl Shared {
 
     /// This node's heartbeat.
     pub(super) fn heartbeat(&self) -> wire::NodeRequest {
-        let offers = self.vacancies().own(tokio::time::Instant::now());
+        let offers = self.vacancies.lock().own(tokio::time::Instant::now());
         wire::NodeRequest::Heartbeat {
             offers,
             address: self.config.advertise.clone(),

@@ -18,9 +18,6 @@ const HEADER: &str = "dolomedes node 1";
 /// Maximum file size, enough for about 10,000 members.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Why a node config cannot be read.
-pub type NodeConfigError = Error;
-
 /// The contents of the `NODE` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {

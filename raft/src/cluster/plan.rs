@@ -124,7 +124,6 @@ impl Step {
 
 /// What the controller is doing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Plan {
     /// The next step. There is none while a learner catches up.
     pub step: Option<Step>,
@@ -166,28 +165,9 @@ impl GroupState {
     }
 }
 
-/// The next step with fixed placement, if any. The plan is deterministic and converges, so any leader can call this
-/// repeatedly.
-pub fn next_step(
-    nodes: &BTreeMap<u64, NodeState>,
-    groups: &BTreeMap<u32, GroupState>,
-    rules: &PlanRules,
-) -> Option<Step> {
-    plan(nodes, groups, rules, &Placement::default()).step
-}
-
-/// As [`next_step`], for any placement.
+/// The next step, if any, which keeps leaderships away from the `far` nodes. The plan is deterministic and converges, so any
+/// leader can call this repeatedly.
 pub fn plan(
-    nodes: &BTreeMap<u64, NodeState>,
-    groups: &BTreeMap<u32, GroupState>,
-    rules: &PlanRules,
-    placement: &Placement,
-) -> Plan {
-    plan_near(nodes, groups, rules, placement, &BTreeSet::new())
-}
-
-/// As [`plan`], and keeps leaderships away from the `far` nodes.
-pub(super) fn plan_near(
     nodes: &BTreeMap<u64, NodeState>,
     groups: &BTreeMap<u32, GroupState>,
     rules: &PlanRules,
@@ -337,6 +317,14 @@ fn standby(state: &GroupState, nodes: &BTreeMap<u64, NodeState>, rules: &PlanRul
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn next_step(
+        nodes: &BTreeMap<u64, NodeState>,
+        groups: &BTreeMap<u32, GroupState>,
+        rules: &PlanRules,
+    ) -> Option<Step> {
+        plan(nodes, groups, rules, &Placement::default(), &BTreeSet::new()).step
+    }
 
     fn nodes(silent: &[(u64, u64)]) -> BTreeMap<u64, NodeState> {
         silent

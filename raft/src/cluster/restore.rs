@@ -150,11 +150,6 @@ impl Restore {
         Ok(())
     }
 
-    /// Assigns the directory to `node`, the new cluster's first node. Durable on return.
-    pub fn finish(self, node: u64, new: NewCluster) -> Result<()> {
-        self.finish_first_part(node, new, RestorePart { source: String::new(), number: 1, count: 1 })
-    }
-
     /// Leaves the queue groups to the node that joins with this directory. Durable on return.
     pub fn finish_later_part(mut self, part: &RestorePart, now_ms: u64) -> Result<()> {
         self.skip_numbers(now_ms)?;
@@ -166,7 +161,8 @@ impl Restore {
         self.dir.complete_part(&part::encode(part))
     }
 
-    /// As [`Self::finish`]. If there are more parts, the cluster gets spread placement, and waits for their groups.
+    /// Makes `node` the only member of a new cluster. Durable on return.
+    /// If there are more parts, the cluster gets spread placement, and waits for their groups.
     pub fn finish_first_part(mut self, node: u64, new: NewCluster, part: RestorePart) -> Result<()> {
         let is_whole = part.count == 1;
         let NewCluster { cluster, uuid, version, access, now_ms } = new;

@@ -35,7 +35,7 @@ impl ClusterNode {
         self.submit_request(group, ForwardedRequest::Submit(Box::new(command))).await
     }
 
-    /// See [`Group::submit_later`](crate::group::Group::submit_later).
+    /// See [`Group::submit_as`](crate::group::Group::submit_as), for a command that can wait.
     pub async fn submit_later(&self, group: u32, command: Command) -> Result<Reply, SubmitError> {
         self.submit_request(group, ForwardedRequest::SubmitLater(Box::new(command))).await
     }

@@ -31,7 +31,7 @@ pub(super) struct Summary {
 impl Summary {
     /// On the leader of group 0.
     pub(super) fn of(shared: &Shared, receiver: u64) -> Self {
-        let vacancies = shared.vacancies().beside(receiver, Instant::now());
+        let vacancies = shared.vacancies.lock().beside(receiver, Instant::now());
         let mut silent = Vec::from_iter(shared.directory.addresses().into_keys());
         silent.retain(|node| shared.silent(*node) > MAX_SILENCE + 2 * shared.peers.round_trip(*node));
 

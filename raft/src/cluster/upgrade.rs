@@ -28,7 +28,6 @@ pub(super) struct MemberVersions {
 
 /// Why a feature cannot be used yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum VersionError {
     /// Some members run a release without the feature.
     #[error(

@@ -6,11 +6,10 @@ use std::{
     time::Duration,
 };
 
-use parking_lot::MutexGuard;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::node::{ClusterNode, Shared};
+use super::node::ClusterNode;
 
 /// Runs and heartbeats both repeat their offers twice a second.
 const LIFETIME: Duration = Duration::from_millis(1_200);
@@ -77,16 +76,10 @@ impl Vacancies {
     }
 }
 
-impl Shared {
-    pub(super) fn vacancies(&self) -> MutexGuard<'_, Vacancies> {
-        self.vacancies.lock()
-    }
-}
-
 impl ClusterNode {
     /// Offers this node's free slots for a queue, for about a second.
     pub fn offer_slots(&self, queue: &str, slots: u32) {
-        let (own, queue) = (&mut self.shared().vacancies().own, xxh3_64(queue.as_bytes()));
+        let (own, queue) = (&mut self.shared().vacancies.lock().own, xxh3_64(queue.as_bytes()));
         if slots == 0 {
             own.remove(&queue);
         } else {

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 
 use dolomedes_netproto::{deadline, peer::Transport};
 use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver as _};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Consensus, Group, GroupTimeouts, LeadershipSwitch, types::Types};
@@ -35,10 +35,6 @@ pub(super) struct Contact {
     triggered: Mutex<Option<Instant>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl Contact {
     pub(super) fn new(timeouts: GroupTimeouts) -> Self {
         let period = (timeouts.heartbeat * 2).min(timeouts.election_max / 4).max(Duration::from_millis(1));
@@ -54,11 +50,11 @@ impl Contact {
 
     /// For an append or heartbeat that was accepted.
     pub(super) fn on_append(&self, leader: u64, arrived: Instant, committed: Option<u64>) {
-        let mut heard = lock(&self.heard);
+        let mut heard = self.heard.lock();
         // An append that was sent earlier may arrive later, by another connection.
         let (last, highest) = heard.unwrap_or((arrived, committed));
         *heard = Some((last.max(arrived), highest.max(committed)));
-        let mut leaders = lock(&self.leaders);
+        let mut leaders = self.leaders.lock();
         if leaders[0].is_some_and(|(newest, _)| newest != leader) {
             leaders[1] = leaders[0];
         }
@@ -66,16 +62,16 @@ impl Contact {
     }
 
     pub(super) fn round_trip(&self) -> Duration {
-        *lock(&self.round_trip)
+        *self.round_trip.lock()
     }
 
     pub(super) fn is_periodic_heartbeat(&self) -> bool {
-        lock(&self.triggered).is_some_and(|at| at.elapsed() < TRIGGER_TIME)
+        self.triggered.lock().is_some_and(|at| at.elapsed() < TRIGGER_TIME)
     }
 
     /// A leadership transfer or the leader's exit ends the lease early, so the last heartbeat no longer counts.
     pub(super) fn on_lease_ended(&self) {
-        *lock(&self.heard) = None;
+        *self.heard.lock() = None;
     }
 
     fn is_recent(&self, age: Duration) -> bool {
@@ -85,7 +81,7 @@ impl Contact {
     /// Whether no heartbeat is overdue: from the leader, or on the leader to any follower.
     fn is_complete(&self, metrics: &RaftMetrics<Types>) -> bool {
         if metrics.state != ServerState::Leader {
-            let is_recent = lock(&self.heard).is_some_and(|(at, _)| self.is_recent(at.elapsed()));
+            let is_recent = self.heard.lock().is_some_and(|(at, _)| self.is_recent(at.elapsed()));
             return is_recent && metrics.current_leader.is_some();
         }
         let Some(heartbeats) = &metrics.heartbeat else { return false };
@@ -106,7 +102,9 @@ impl Contact {
             has_quorum || self.is_complete(metrics)
         } else {
             metrics.current_leader.is_some()
-                && lock(&self.heard)
+                && self
+                    .heard
+                    .lock()
                     .is_some_and(|(at, committed)| is_recent(at.elapsed()) && committed <= Some(applied))
         };
         is_fresh.then_some(applied)
@@ -121,7 +119,7 @@ impl Group {
 
     /// The time since this replica accepted an append or heartbeat from `leader`, if that is one of the last two.
     pub(crate) fn leader_silence(&self, leader: u64) -> Option<Duration> {
-        let leaders = *lock(&self.inner.endpoint.contact.leaders);
+        let leaders = *self.inner.endpoint.contact.leaders.lock();
         leaders.into_iter().flatten().find(|(node, _)| *node == leader).map(|(_, at)| at.elapsed())
     }
 
@@ -159,7 +157,7 @@ pub(super) async fn run(
             let metrics = metrics.borrow_watched();
             let voters = metrics.membership_config.membership().voter_ids();
             let round_trip = voters.map(|voter| transport.round_trip(voter)).max().unwrap_or_default();
-            *lock(&contact.round_trip) = round_trip;
+            *contact.round_trip.lock() = round_trip;
             // A heartbeat that waits for a slow answer is replaced at each interval, and so it extends the lease further.
             metrics.state == ServerState::Leader
                 && contact.is_complete(&metrics)
@@ -172,7 +170,7 @@ pub(super) async fn run(
         }
 
         if saves_heartbeats && switch.is_allowed() {
-            *lock(&contact.triggered) = Some(Instant::now());
+            *contact.triggered.lock() = Some(Instant::now());
             if raft.trigger().heartbeat().await.is_err() {
                 return;
             }

@@ -117,7 +117,7 @@ impl Group {
 /// Deletes the rows and the snapshots, durably. Returns the applied index. Blocks.
 fn delete_rows(shared: &Shared) -> Result<Option<u64>> {
     let (engine, group) = (&*shared.engine, shared.group);
-    let mut applier = shared.applier();
+    let mut applier = shared.applier.lock();
     let position = read_position(engine, group)?;
     if !shared.discarded.get() {
         let mut batch = Batch::new();

@@ -323,16 +323,8 @@ impl Group {
         self.submit_as(command, false).await
     }
 
-    /// As [`Self::submit`], but the command joins the group's next entry, and waits up to a quarter of a second for one.
-    pub async fn submit_later(&self, command: Command) -> Result<Reply, SubmitError> {
-        self.submit_as(command, true).await
-    }
-
-    pub(crate) fn submit_as(
-        &self,
-        command: Command,
-        can_wait: bool,
-    ) -> BoxFuture<'_, Result<Reply, SubmitError>> {
+    /// As [`Self::submit`]. A command that `can_wait` joins the group's next entry, and waits up to a quarter of a second for one.
+    pub fn submit_as(&self, command: Command, can_wait: bool) -> BoxFuture<'_, Result<Reply, SubmitError>> {
         let candidates = self.duplicate_candidates(&command);
         Box::pin(self.inner.queue.submit(command, can_wait, move |command| self.prepare(command, candidates)))
     }

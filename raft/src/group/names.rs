@@ -107,19 +107,7 @@ mod tests {
     use super::*;
 
     fn queue(id: QueueId, spec: usize) -> Result<Option<NamedQueue>> {
-        let config = QueueConfig {
-            max_attempts: 1,
-            max_lost: 1,
-            capacity: 1,
-            key_delay_ms: 0,
-            key_concurrency: 0,
-            retention_ms: 0,
-            unit_budget: None,
-            byte_budget: None,
-            key_unit_budget: None,
-            key_byte_budget: None,
-            finishes: false,
-        };
+        let config = QueueConfig { max_attempts: 1, max_lost: 1, capacity: 1, ..QueueConfig::default() };
         Ok(Some(NamedQueue { id, config, spec: Some(Bytes::from(vec![0; spec])) }))
     }
 

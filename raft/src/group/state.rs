@@ -16,7 +16,7 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{ApplyResponder, RaftStateMachine},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
@@ -67,7 +67,7 @@ pub(super) struct Shared {
     /// That of the current generation.
     seen_filter: Mutex<Arc<SeenFilter>>,
     /// Held while the rows change.
-    applier: Mutex<Applier>,
+    pub(super) applier: Mutex<Applier>,
     pub(super) discarded: Discarded,
 }
 
@@ -81,10 +81,6 @@ pub(super) struct Applier {
 impl Shared {
     pub(super) fn seen_filter(&self) -> Arc<SeenFilter> {
         self.seen_filter.lock().clone()
-    }
-
-    pub(super) fn applier(&self) -> MutexGuard<'_, Applier> {
-        self.applier.lock()
     }
 
     /// Drops all caches after the rows were replaced or deleted.
@@ -184,7 +180,7 @@ impl GroupState {
             return Err(fatal(error.clone()));
         }
         let shared = self.shared.clone();
-        let mut applier = shared.applier();
+        let mut applier = shared.applier.lock();
         let discarded = shared.discarded.get();
         let mut overlay = Overlay::resume(&*shared.engine, mem::take(&mut applier.records));
         let mut answers = Vec::new();
@@ -281,7 +277,7 @@ impl RaftStateMachine<Types> for GroupState {
                 Some((dir, count)) => Source::Pieces(dir, count),
                 None => Source::Checkpoint(shared.engine.open_checkpoint(&snapshot.rows())?),
             };
-            let mut applier = shared.applier();
+            let mut applier = shared.applier.lock();
             let position = generation::install(&*shared.engine, shared.group, &present, &whole, &source)?;
             shared.forget_rows(&mut applier, position.generation);
             shared.discarded.set(false);

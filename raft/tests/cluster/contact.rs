@@ -127,7 +127,7 @@ async fn any_command_that_can_wait_shares_the_tick() {
     let submit = async |number: u64| {
         sleep(Duration::from_millis(9 * number)).await;
         let started = Instant::now();
-        group.submit_later(count("n", 10)).await.unwrap();
+        group.submit_as(count("n", 10), true).await.unwrap();
         started.elapsed()
     };
     let waits = futures_util::future::join_all((0..100).map(submit)).await;

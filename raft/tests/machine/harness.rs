@@ -24,19 +24,7 @@ pub(super) const GENERATION: u64 = 0;
 
 /// Rules without any limit that matters.
 pub(crate) fn config() -> QueueConfig {
-    QueueConfig {
-        max_attempts: 3,
-        max_lost: 3,
-        capacity: 1_000_000,
-        key_delay_ms: 0,
-        key_concurrency: 0,
-        retention_ms: 0,
-        unit_budget: None,
-        byte_budget: None,
-        key_unit_budget: None,
-        key_byte_budget: None,
-        finishes: false,
-    }
+    QueueConfig { max_attempts: 3, max_lost: 3, capacity: 1_000_000, ..QueueConfig::default() }
 }
 
 /// All rows of a family.

@@ -107,16 +107,6 @@ impl Encoder {
         self
     }
 
-    /// The bytes so far.
-    pub fn len(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// Whether nothing was written.
-    pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
-    }
-
     /// The finished value.
     pub fn finish(self) -> Vec<u8> {
         self.bytes

@@ -73,13 +73,9 @@ impl RocksEngine {
         Self::open_as(dir.into(), bounds, false)
     }
 
-    /// As [`Self::open`], but [`Engine::write_unlogged`] bypasses the write-ahead log. [`Self::inspect`] does not see those
-    /// writes until they are flushed.
-    pub fn open_with_unlogged_writes(dir: PathBuf, bounds: RocksOptions) -> Result<Self> {
-        Self::open_as(dir, bounds, true)
-    }
-
-    fn open_as(dir: PathBuf, bounds: RocksOptions, allows_unlogged: bool) -> Result<Self> {
+    /// As [`Self::open`]. With `allows_unlogged`, [`Engine::write_unlogged`] bypasses the write-ahead log, and [`Self::inspect`] does
+    /// not see those writes until they are flushed.
+    pub fn open_as(dir: PathBuf, bounds: RocksOptions, allows_unlogged: bool) -> Result<Self> {
         cpu::check()?;
         file::create_dirs(&dir).map_err(|error| Error::io("create", &dir, error))?;
         let lock = lock(&dir)?;

@@ -194,7 +194,7 @@ impl Spool {
         self.next += 1;
         self.segment_bytes += size;
         {
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             state.total_bytes += size;
             state.last_seq = seq;
         }
@@ -210,7 +210,7 @@ impl Spool {
         let dir = &self.shared.dir;
         let bytes = file.keep(dir, self.next).map_err(|source| Error::io("add a file to", dir, source))?;
         sync_dir(dir)?;
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.attachments.push_back(attachment::Kept { seq: self.next, bytes });
         state.total_bytes += bytes;
         Ok(())
@@ -239,7 +239,7 @@ impl Spool {
                 return Err(self.fail("sync the segment", source));
             }
             self.synced = self.last_seq();
-            let mut state = self.shared.state();
+            let mut state = self.shared.state.lock();
             state.synced_upto = self.synced;
             if let Some(span) = state.segments.back_mut() {
                 span.bytes = self.segment_bytes;
@@ -284,7 +284,7 @@ impl Spool {
 
     /// Keeps the records above `upto` until the hold has released them too.
     pub fn hold(&self, upto: u64) -> SpoolHold {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.holds.push(upto);
         SpoolHold { shared: Arc::clone(&self.shared), index: state.holds.len() - 1 }
     }
@@ -305,7 +305,7 @@ impl Spool {
     /// Cuts off what a failed sync did not write, if the disk still allows it. Once those pages leave the cache, reading them
     /// can fail until the next reboot.
     fn drop_unsynced(&self) {
-        let Some(synced) = self.shared.state().segments.back().copied() else { return };
+        let Some(synced) = self.shared.state.lock().segments.back().copied() else { return };
         if let Ok(file) = reopen(&self.shared.path(synced.first)) {
             let _ = file.set_len(synced.bytes);
         }
@@ -329,7 +329,7 @@ impl Spool {
                 self.file = (self.wrap)(file);
                 self.header = Header { first: span.first, salt: span.salt };
                 self.segment_bytes = span.bytes;
-                let mut state = self.shared.state();
+                let mut state = self.shared.state.lock();
                 state.total_bytes += span.bytes;
                 state.segments.push_back(span);
                 Ok(())

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::{Buf as _, Bytes};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{
     attachment::{self, Kept},
@@ -39,7 +39,7 @@ pub(super) struct Span {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) dir: PathBuf,
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     /// Held while segments are deleted, which must happen in order.
     deleting: Mutex<()>,
 }
@@ -66,16 +66,12 @@ impl Shared {
         Arc::new(Self { dir: dir.to_path_buf(), state: Mutex::new(state), deleting: Mutex::default() })
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub(super) fn path(&self, first: u64) -> PathBuf {
         self.dir.join(file_name(first))
     }
 
     pub(super) fn is_full(&self, max_bytes: u64) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.released_upto < state.last_seq && state.total_bytes >= max_bytes
     }
 
@@ -92,7 +88,7 @@ impl Shared {
 
     /// Forgets the oldest attachment or segment that nobody needs, and returns its path.
     fn take_released(&self, upto: u64) -> Option<PathBuf> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.requested = state.requested.max(upto.min(state.last_seq));
         let allowed = state.holds.iter().copied().fold(state.requested, u64::min);
         let released = state.released_upto.max(allowed);
@@ -134,7 +130,7 @@ pub struct SpoolHold {
 impl SpoolHold {
     /// Moves the position to `upto`, and deletes the released segments that no other hold keeps.
     pub fn release(&mut self, upto: u64) -> Result<()> {
-        self.shared.state().holds[self.index] = upto;
+        self.shared.state.lock().holds[self.index] = upto;
         self.shared.release(upto)
     }
 }
@@ -166,12 +162,12 @@ impl SpoolReader {
 
     /// The oldest readable sequence number, or [`synced_upto`](Self::synced_upto) + 1 if there is none.
     pub fn first_seq(&self) -> u64 {
-        self.shared.state().segments.front().map_or(1, |span| span.first)
+        self.shared.state.lock().segments.front().map_or(1, |span| span.first)
     }
 
     /// The newest sequence number that is on stable storage, and so readable.
     pub fn synced_upto(&self) -> u64 {
-        self.shared.state().synced_upto
+        self.shared.state.lock().synced_upto
     }
 
     /// Where the [attachment](super::Spool::attach) of a record is, if it has one.
@@ -181,7 +177,7 @@ impl SpoolReader {
 
     /// The size of all segments and attachments in bytes.
     pub fn total_bytes(&self) -> u64 {
-        self.shared.state().total_bytes
+        self.shared.state.lock().total_bytes
     }
 
     /// Returns the synced records from `from` to `upto` in order, up to about `max_bytes`. The first record is returned
@@ -211,7 +207,7 @@ impl SpoolReader {
     /// Moves the cursor to the segment of record `seq` and refreshes that segment's length.
     fn seek(&mut self, seq: u64) -> Result<()> {
         let span = {
-            let state = self.shared.state();
+            let state = self.shared.state.lock();
             let behind = state.segments.partition_point(|span| span.first <= seq);
             behind.checked_sub(1).and_then(|at| state.segments.get(at).copied())
         };

@@ -65,7 +65,7 @@ fn in_memory() {
 fn on_disk() {
     let dir = tempfile::tempdir().unwrap();
     let db = dir.path().join("db");
-    let engine = RocksEngine::open_with_unlogged_writes(db.clone(), small()).unwrap();
+    let engine = RocksEngine::open_as(db.clone(), small(), true).unwrap();
     // A copy of the files is what a kill would leave, unless a flush or compaction changes them meanwhile.
     check(&engine, dir.path(), |copy| {
         let listing = || {
@@ -97,7 +97,7 @@ fn simultaneous_batches_with_range_deletions_keep_their_rows() {
     const WRITERS: u8 = 6;
     const BATCHES: u16 = 3_000;
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksEngine::open_with_unlogged_writes(dir.path().to_owned(), small()).unwrap();
+    let engine = RocksEngine::open_as(dir.path().to_owned(), small(), true).unwrap();
     let key = |writer: u8, batch: u16, row: u8| [&[writer][..], &batch.to_be_bytes(), &[row]].concat();
 
     let write = |writer| {

@@ -10,7 +10,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let charset = [None, Some("utf-8"), Some("shift_jis")][data.len() % 3];
     let mut entries = 0;
     let report =
-        sitemap::read_fetched(sitemap::after_notices(data), Some(&url), charset, &limits, &mut |found| {
+        sitemap::read(sitemap::after_notices(data), Some(&url), charset, &limits, &mut |found| {
             match found {
                 Found::Entry(entry) => {
                     assert!(entry.loc.len() <= limits.max_loc_bytes);

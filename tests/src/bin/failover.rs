@@ -44,8 +44,12 @@ fn main() -> anyhow::Result<ExitCode> {
     (0..3).for_each(|_| _ = cluster.join());
     cluster.wait_for_voters(3);
     let failover::Failover { gaps, put, accepted } = match &options.freeze {
-        Some(node) => failover::measure_frozen(&mut cluster, options.kills, node == "leader")?,
-        None => failover::measure(&mut cluster, options.kills, how)?,
+        Some(node) => failover::measure(
+            &mut cluster,
+            options.kills,
+            failover::Fault::Frozen { at_leader: node == "leader" },
+        )?,
+        None => failover::measure(&mut cluster, options.kills, failover::Fault::Ended(how))?,
     };
     let at = |share: f64| -> u128 {
         let place = ((gaps.len() as f64 * share).ceil() as usize).clamp(1, gaps.len().max(1)) - 1;

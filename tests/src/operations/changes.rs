@@ -25,7 +25,6 @@ const END_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The size of the scenario.
 #[derive(Clone, Debug, clap::Args)]
-#[non_exhaustive]
 pub struct Options {
     /// Pages of the site
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1_000..))]
@@ -34,7 +33,6 @@ pub struct Options {
 
 /// What the scenario found.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Outcome {
     /// Records in the export, each of another page.
     pub records: usize,

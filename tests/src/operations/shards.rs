@@ -20,7 +20,6 @@ const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// A scenario with 12 shards.
 #[derive(Clone, Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum Scenario {
     /// Grow from 3 to 9 nodes and shrink to 5 during a job, with kills and a snapshot; check pages, delays, the budget and the restore
     Drill,

@@ -192,7 +192,12 @@ fn any_member_answers_and_a_repeated_put_happens_once() {
 
 #[test]
 fn a_write_to_a_frozen_leader_is_applied_once_by_the_next() {
-    let measured = dolomedes_tests::failover::measure_frozen(&mut Cluster::start(3), 1, true).unwrap();
+    let measured = dolomedes_tests::failover::measure(
+        &mut Cluster::start(3),
+        1,
+        dolomedes_tests::failover::Fault::Frozen { at_leader: true },
+    )
+    .unwrap();
     assert!(measured.put >= 22 && measured.accepted == measured.put, "{measured:?}");
 }
 

@@ -63,14 +63,9 @@ impl Job {
             max_attempts: 1,
             max_lost: u32::MAX,
             capacity: 1_000,
-            key_delay_ms: 0,
-            key_concurrency: 0,
             retention_ms: 365 * 24 * 3_600_000,
-            unit_budget: None,
-            byte_budget: None,
-            key_unit_budget: None,
-            key_byte_budget: None,
             finishes: true,
+            ..QueueConfig::default()
         };
         let create = if has_shards {
             let groups = client.world.layout.crawl_groups().to_vec();

@@ -33,19 +33,8 @@ const SMALL: u64 = 12;
 
 pub(super) async fn create(client: &mut Client) -> Option<QueueId> {
     let capacity = if client.rng.bool() { SMALL } else { 1_000_000 };
-    let config = QueueConfig {
-        max_attempts: u32::MAX,
-        max_lost: u32::MAX,
-        capacity,
-        key_delay_ms: 0,
-        key_concurrency: 0,
-        retention_ms: 0,
-        unit_budget: None,
-        byte_budget: None,
-        key_unit_budget: None,
-        key_byte_budget: None,
-        finishes: false,
-    };
+    let config =
+        QueueConfig { max_attempts: u32::MAX, max_lost: u32::MAX, capacity, ..QueueConfig::default() };
     let create = Command::CreateQueue { name: "simulated".to_owned(), config, spec: Bytes::new() };
     match client.submit(&create).await {
         Some(Reply::Queue { queue, .. }) => Some(queue),

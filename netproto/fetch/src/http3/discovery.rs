@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use http::{HeaderMap, HeaderValue, header};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use url::Url;
 
@@ -24,7 +24,7 @@ const MIN_RECORD_TTL: Duration = Duration::from_secs(60);
 const MAX_RECORD_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) struct Discovery {
-    origins: Mutex<Origins>,
+    pub(super) origins: Mutex<Origins>,
     names: Names,
     guard: AddressGuard,
 }
@@ -34,18 +34,14 @@ impl Discovery {
         Self { origins: Mutex::new(Origins::new()), names, guard }
     }
 
-    pub(super) fn origins(&self) -> MutexGuard<'_, Origins> {
-        self.origins.lock()
-    }
-
     pub(super) async fn route(self: &Arc<Self>, request: &Request) -> Option<Route> {
         let Request { ref url, deadlines, .. } = *request;
-        let known = || self.origins().route(origin(url), Instant::now());
+        let known = || self.origins.lock().route(origin(url), Instant::now());
         if let Some(route) = known() {
             return Some(route);
         }
         let name = url.domain()?;
-        if !self.origins().claim_lookup(origin(url), Instant::now()) {
+        if !self.origins.lock().claim_lookup(origin(url), Instant::now()) {
             return None;
         }
         let lookup = self.names.http3_record(name, url.port_or_known_default()?)?;
@@ -55,7 +51,7 @@ impl Discovery {
                 && this.permits(&url, record.port)
             {
                 let expires = Instant::now() + record.ttl.clamp(MIN_RECORD_TTL, MAX_RECORD_TTL);
-                this.origins().set_record(origin(&url), Offer { port: record.port, expires });
+                this.origins.lock().set_record(origin(&url), Offer { port: record.port, expires });
             }
         });
         timeout(RECORD_WAIT.min(deadlines.total / 4), task).await.ok()?.ok()?;
@@ -78,7 +74,7 @@ impl Discovery {
             port: it.port,
             expires: Instant::now() + it.max_age.saturating_sub(Duration::from_secs(age)),
         });
-        self.origins().set_alt_svc(origin(url), offer);
+        self.origins.lock().set_alt_svc(origin(url), offer);
     }
 
     fn permits(&self, url: &Url, port: u16) -> bool {

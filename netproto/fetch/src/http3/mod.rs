@@ -116,15 +116,15 @@ impl Http3 {
     /// Records whether HTTP/3 worked. After a failure, the origin's requests use TCP for a while.
     pub(super) fn report(&self, url: &Url, worked: bool) {
         match &self.discovery {
-            Some(discovery) if worked => discovery.origins().succeeded(origin(url), Instant::now()),
-            Some(discovery) => discovery.origins().failed(origin(url), Instant::now()),
+            Some(discovery) if worked => discovery.origins.lock().succeeded(origin(url), Instant::now()),
+            Some(discovery) => discovery.origins.lock().failed(origin(url), Instant::now()),
             None => {}
         }
     }
 
     fn doubt_udp(&self, doubt: bool) {
         if let Some(discovery) = &self.discovery {
-            discovery.origins().udp_in_doubt = doubt;
+            discovery.origins.lock().udp_in_doubt = doubt;
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_fetch::{Fetcher, FetcherConfig, StaticNames};
+use dolomedes_fetch::{Fetcher, FetcherConfig};
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::Barrier;
 
@@ -93,7 +93,7 @@ async fn an_idle_connection_is_closed_and_its_session_resumed() {
         let mut options = force();
         options.early_data = early_data;
         let config = FetcherConfig { idle_timeout: Duration::from_secs(1), ..trusting(&authority) };
-        let fetcher = Fetcher::with_transport(config, &options).unwrap();
+        let fetcher = Fetcher::new(config, &options).unwrap();
         assert!(fetcher.fetch(request(server.port)).await.unwrap().tls.unwrap().certificate.is_some());
         server.connections()[0].closed().await;
         if forgets {
@@ -103,7 +103,7 @@ async fn an_idle_connection_is_closed_and_its_session_resumed() {
         let sent = || {
             sends.fetch_add(1, Ordering::SeqCst);
         };
-        let fetched = fetcher.fetch_notifying(request(server.port), &sent).await.unwrap();
+        let fetched = fetcher.send(request(server.port), Default::default(), None, &sent).await.unwrap();
         assert_eq!((fetched.status.as_u16(), sends.into_inner(), server.requests() - 1), expected);
         assert_eq!(fetched.tls.unwrap().certificate.is_some(), forgets);
     }))
@@ -127,7 +127,7 @@ async fn the_guard_the_trust_store_and_the_proxy_are_not_bypassed() {
     }
     assert!(server.connections().is_empty());
     let proxied = FetcherConfig { proxy: Some(url("http://proxy.test")), ..config() };
-    assert!(Fetcher::with_transport(proxied, &force()).err().unwrap().to_string().contains("proxy"));
+    assert!(Fetcher::new(proxied, &force()).err().unwrap().to_string().contains("proxy"));
 }
 
 #[tokio::test]
@@ -135,7 +135,7 @@ async fn the_next_address_is_tried_when_one_is_silent() {
     let authority = Authority::new(&[]);
     let server = Quic::start(&authority, |_| vec![ok()]);
     let _silent = std::net::UdpSocket::bind(("127.0.0.2", server.port)).unwrap();
-    let static_names = StaticNames::parse(["a.test=127.0.0.2", "a.test=127.0.0.1"]).unwrap();
+    let static_names = crate::support::static_names(&["a.test=127.0.0.2", "a.test=127.0.0.1"]);
     let fetched =
         forced(FetcherConfig { static_names, ..trusting(&authority) }).fetch(request(server.port)).await;
     assert_eq!(fetched.unwrap().remote_addr, Some(([127, 0, 0, 1], server.port).into()));

@@ -71,7 +71,7 @@ async fn alt_svc_leads_to_another_port_until_it_is_cleared() {
     let authority = Authority::new(&["h2"]);
     let server = Quic::start(&authority, |_| vec![Send(head("200", &[("alt-svc", "clear")]))]);
     let port = advertising(&authority, r#"h3="b.test:PORT", h3="a.test:PORT"; ma=900"#, server.port).await;
-    let fetcher = Fetcher::new(trusting(&authority)).unwrap();
+    let fetcher = Fetcher::new(trusting(&authority), &Default::default()).unwrap();
     upgrade(&fetcher, port).await;
     for protocol in ["h2", "h3", "h2"] {
         assert_eq!(fetcher.fetch(request(port)).await.unwrap().protocol(), protocol);
@@ -97,8 +97,12 @@ async fn unusable_offers_cause_no_packet() {
             let _ = tokio::io::copy_bidirectional(&mut client, &mut host).await;
         });
         let proxy = proxied.then_some(url(&tunnel.await.url("")));
-        stays_on_tcp(&Fetcher::new(FetcherConfig { http, proxy, ..trusting(&authority) }).unwrap(), port)
-            .await;
+        stays_on_tcp(
+            &Fetcher::new(FetcherConfig { http, proxy, ..trusting(&authority) }, &Default::default())
+                .unwrap(),
+            port,
+        )
+        .await;
         assert!(udp.recv(&mut [0; 1]).is_err(), "{offer} {http:?} {proxied}");
     }
 }
@@ -109,7 +113,7 @@ async fn tcp_carries_requests_while_the_handshake_hangs() {
     let server = Quic::start(&authority, |_| vec![ok()]);
     let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let port = advertising(&authority, OFFER, relay.local_addr().unwrap().port()).await;
-    let fetcher = Fetcher::new(trusting(&authority)).unwrap();
+    let fetcher = Fetcher::new(trusting(&authority), &Default::default()).unwrap();
     stays_on_tcp(&fetcher, port).await;
 
     let (client, target) = (relay.peek_sender().await.unwrap().port(), server.port);
@@ -137,7 +141,8 @@ async fn after_a_failure_the_origin_stays_on_tcp() {
     ] {
         let server = Quic::start(&authority, move |n| vec![if n == 1 { step.clone() } else { ok() }]);
         let port = advertising(&authority, OFFER, server.port).await;
-        let (fetcher, mut request) = (Fetcher::new(trusting(&authority)).unwrap(), request(port));
+        let (fetcher, mut request) =
+            (Fetcher::new(trusting(&authority), &Default::default()).unwrap(), request(port));
         upgrade(&fetcher, port).await;
         request.deadlines.first_byte = Duration::from_secs(2);
         let outcome = match fetcher.fetch(request).await {
@@ -167,7 +172,11 @@ async fn an_https_record_leads_to_http3_unless_the_name_is_static() {
     let server = Quic::start(&authority, |_| vec![ok()]);
     let port = web(Some(&authority), |_| page("tcp")).await.addr.port();
     let config = FetcherConfig { resolver: Some(Arc::new(Zone(server.port))), ..trusting(&authority) };
-    stays_on_tcp(&Fetcher::new(config.clone()).unwrap(), port).await;
-    upgrade(&Fetcher::new(FetcherConfig { static_names: StaticNames::default(), ..config }).unwrap(), port)
-        .await;
+    stays_on_tcp(&Fetcher::new(config.clone(), &Default::default()).unwrap(), port).await;
+    upgrade(
+        &Fetcher::new(FetcherConfig { static_names: StaticNames::default(), ..config }, &Default::default())
+            .unwrap(),
+        port,
+    )
+    .await;
 }

@@ -53,13 +53,11 @@ pub(crate) fn trusting(authority: &Authority) -> FetcherConfig {
 }
 
 pub(crate) fn force() -> TransportOptions {
-    let mut options = TransportOptions::default();
-    options.http3 = Http3Mode::Force;
-    options
+    TransportOptions { http3: Http3Mode::Force, ..TransportOptions::default() }
 }
 
 pub(crate) fn forced(config: FetcherConfig) -> Fetcher {
-    Fetcher::with_transport(config, &force()).unwrap()
+    Fetcher::new(config, &force()).unwrap()
 }
 
 pub(crate) fn request(port: u16) -> Request {

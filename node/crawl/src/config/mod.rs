@@ -84,7 +84,6 @@ impl CrawlConfig {
 
 /// What to extract from pages.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ExtractConfig {
     /// The text of valid rules.
     pub rules: Option<String>,

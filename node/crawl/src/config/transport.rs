@@ -11,7 +11,7 @@ const MAX_PEM: u64 = 64 << 10;
 
 /// Checks the options and loads the client certificate.
 pub(super) fn resolve(options: &NetworkOptions) -> anyhow::Result<TransportOptions> {
-    let mut transport = TransportOptions::default();
+    let mut transport = TransportOptions { early_data: options.early_data, ..TransportOptions::default() };
     if let Some(name) = &options.tls_profile {
         transport.tls_profile = TlsProfile::named(name).with_context(|| {
             let names = TlsProfile::names().collect::<Vec<_>>().join(", ");
@@ -28,7 +28,6 @@ pub(super) fn resolve(options: &NetworkOptions) -> anyhow::Result<TransportOptio
         ensure!(options.proxy.is_none() && !pool, "--http 3 cannot go through a proxy; use --http auto");
         ensure!(transport.tls_profile.allows_http3(), "--http 3 needs TLS 1.3; choose another --tls-profile");
     }
-    transport.early_data = options.early_data;
     transport.identity = identity(options)?.map(|(identity, _)| identity);
     Ok(transport)
 }

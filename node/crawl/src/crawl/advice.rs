@@ -71,7 +71,7 @@ impl Advice {
     /// Takes a page that was fetched successfully and read.
     pub(crate) fn on_page(&self, plan: &Plan<'_>, record: &PageRecord) {
         let url = &plan.work.url;
-        self.reporter.stats().usage().add(url, record.referrer.as_deref(), is_secondary(url, record));
+        self.reporter.stats().usage.lock().add(url, record.referrer.as_deref(), is_secondary(url, record));
         // Seeds are never folded.
         if !plan.work.task.is_seed()
             && let Some(text) = self.twins.observe(url, record, plan.round())

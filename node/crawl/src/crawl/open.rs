@@ -472,7 +472,7 @@ pub(super) async fn summarize(
         errors,
         skipped: stats.skipped(),
         changes: stats.changes(),
-        rules: stats.rule_health().counts(),
+        rules: stats.rule_health.lock().counts(),
         already_finished,
         out: config.job.out.clone(),
     })

@@ -120,7 +120,7 @@ impl Requests {
         Render { job: self.job.as_ref(), span, started: Instant::now() }
     }
 
-    /// [`Fetcher::send_overflowing`], observed.
+    /// [`Fetcher::send`], observed.
     pub(crate) async fn fetch(
         &self,
         fetcher: &Fetcher,
@@ -151,7 +151,7 @@ impl Requests {
             status: "cancelled".into(),
             protocol: "none",
         };
-        let exchange = fetcher.send_overflowing(request, body, overflow, sent).await;
+        let exchange = fetcher.send(request, body, overflow, sent).await;
         match &exchange {
             Ok(response) => {
                 measurement.status = response.status.as_str().to_owned().into();

@@ -40,7 +40,7 @@ fn totals(samples: &mut Samples, job: &KeyValue, stats: &Stats) {
 }
 
 fn rules(samples: &mut Samples, job: &KeyValue, stats: &Stats) {
-    let rules = stats.rule_health().counts();
+    let rules = stats.rule_health.lock().counts();
     for (rule, counts) in rules {
         let labels = [job.clone(), KeyValue::new("rule", rule)];
         for (name, help, total) in [

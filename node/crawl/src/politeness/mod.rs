@@ -2,11 +2,9 @@
 //! ([`retry_after`]). Its state is replicated with the host's key, so it survives the loss of a node.
 
 mod rejection;
-mod retry_after;
 pub mod shared;
 mod throttle;
 
 pub use rejection::RejectionRules;
 pub(crate) use rejection::{RejectionBreaker, Transition};
-pub use retry_after::retry_after;
 pub use throttle::{BreakerState, FetchResult, HostThrottle, PolitenessRules};

@@ -431,7 +431,7 @@ impl HostScheduler {
                 is_link && self.exclusions.as_ref().is_some_and(|scope| !scope.check(&work.url).is_in());
             let excluded = (is_retired || is_excluded).then_some(NotRequested::Excluded);
             let start = match excluded.or(given_up).or(suspect).or_else(forbidden) {
-                Some(reason) => Start::Settle { host: id, lease, work, reason: reason.as_str() },
+                Some(reason) => Start::Settle { host: id, lease, work, reason },
                 None => {
                     host.pace.on_start(now);
                     if class == Class::Dead {

@@ -60,7 +60,7 @@ fn a_url_leased_during_many_crashes_fails_without_a_request() {
     while let Some(start) = scheduler.poll_start(0) {
         match start {
             Start::Fetch { work, .. } => started.push((work.task.url, None)),
-            Start::Settle { work, reason, .. } => started.push((work.task.url, Some(reason))),
+            Start::Settle { work, reason, .. } => started.push((work.task.url, Some(reason.as_str()))),
             Start::Robots { .. } => panic!("robots.txt is not wanted here"),
         }
     }

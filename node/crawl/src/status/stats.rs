@@ -65,8 +65,8 @@ pub struct Stats {
     skips: Mutex<SkipCounts>,
     changes: Mutex<BTreeMap<&'static str, u64>>,
     run: Mutex<RunCounts>,
-    rule_health: Mutex<Health>,
-    usage: Mutex<Usage>,
+    pub(crate) rule_health: Mutex<Health>,
+    pub(crate) usage: Mutex<Usage>,
     shells: AtomicU64,
     has_warned_of_shell: AtomicBool,
     pub(crate) over_host_budget: AtomicU64,
@@ -151,7 +151,7 @@ impl Stats {
     /// Notes that these counts cover only a part of the job.
     pub(crate) fn set_partial(&self) {
         self.is_partial.store(true, Relaxed);
-        self.rule_health().set_partial();
+        self.rule_health.lock().set_partial();
     }
 
     /// Whether these counts cover only a part of the job.
@@ -181,22 +181,14 @@ impl Stats {
         self.changes.lock().clone()
     }
 
-    pub(crate) fn rule_health(&self) -> MutexGuard<'_, Health> {
-        self.rule_health.lock()
-    }
-
-    pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock()
-    }
-
     /// The URL patterns that have taken many requests for little.
     pub fn low_yield(&self) -> Vec<PatternUsage> {
-        self.usage().low_yield()
+        self.usage.lock().low_yield()
     }
 
     /// The parameter that most pages have, unless there are patterns of low yield.
     pub fn largest_pattern(&self) -> Option<LargestPattern> {
-        let usage = self.usage();
+        let usage = self.usage.lock();
         usage.largest_pattern().filter(|_| usage.low_yield().is_empty())
     }
 

@@ -84,10 +84,10 @@ impl Summary {
     }
 }
 
-/// What `crawl` prints. The released [`Summary`] cannot get further fields.
+/// What `crawl` prints: the job's [`Summary`], and what this run has seen.
 #[derive(Debug, Serialize)]
 pub struct FullSummary<'a> {
-    /// The released keys.
+    /// The totals.
     #[serde(flatten)]
     pub summary: &'a Summary,
     /// The URLs of this run.
@@ -126,25 +126,6 @@ impl fmt::Display for FullSummary<'_> {
             )?;
         }
         f.write_str(&completeness::text(&self.completeness, &self.omissions, None))
-    }
-}
-
-impl fmt::Display for Summary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let full = FullSummary {
-            summary: self,
-            this_run: RunCounts::default(),
-            is_resumed: false,
-            skips: SkipCounts::new(),
-            actions: BTreeMap::new(),
-            shells: 0,
-            over_host_budget: 0,
-            low_yield: Vec::new(),
-            largest_pattern: None,
-            completeness: ShortfallList::default(),
-            omissions: completeness::Omissions::default(),
-        };
-        full.write_counts(f)
     }
 }
 

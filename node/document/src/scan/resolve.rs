@@ -69,16 +69,6 @@ impl ResolvedLinks {
             rel: entry.rel,
         })
     }
-
-    /// The number of links.
-    pub fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
 }
 
 /// The URL that a page's references resolve against: its first `base`, itself resolved against the URL that

@@ -98,15 +98,6 @@ pub struct SitemapReport {
     pub broken: bool,
 }
 
-/// Parses a file and calls `on_entry` for each entry, and for each translation that one names. Never fails: errors are counted in the report.
-pub fn read(file: &[u8], limits: &SitemapLimits, mut on_entry: impl FnMut(SitemapEntry)) -> SitemapReport {
-    read_fetched(file, None, None, limits, &mut |found| {
-        if let Found::Entry(entry) = found {
-            on_entry(entry);
-        }
-    })
-}
-
 /// Something that a file names.
 #[derive(Debug, PartialEq)]
 pub enum Found {
@@ -118,8 +109,9 @@ pub enum Found {
     Inline,
 }
 
-/// As [`read`], for a response from `url` whose `Content-Type` names `charset`.
-pub fn read_fetched(
+/// Parses a response from `url` whose `Content-Type` names `charset`. Calls `on_found` for each entry, and for each translation
+/// that one names. Never fails: errors are counted in the report.
+pub fn read(
     file: &[u8],
     url: Option<&Url>,
     charset: Option<&str>,
@@ -163,7 +155,6 @@ pub fn is_sitemap(file: &[u8]) -> bool {
 #[error(
     "the Markdown has over 2 million line breaks and markup characters, so its links were not read; pass them with --seeds"
 )]
-#[non_exhaustive]
 pub struct TooMuchMarkup;
 
 /// Call this before [`markdown_links`], whose parser builds up to two nodes of 48 bytes for each sign of markup.

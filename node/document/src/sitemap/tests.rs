@@ -13,7 +13,11 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 fn collect(file: &[u8], limits: &SitemapLimits) -> (Vec<SitemapEntry>, SitemapReport) {
     let mut entries = Vec::new();
-    let report = read(file, limits, |entry| entries.push(entry));
+    let report = read(file, None, None, limits, &mut |found| {
+        if let Found::Entry(entry) = found {
+            entries.push(entry);
+        }
+    });
     assert_eq!(entries.len(), report.entries as usize);
     (entries, report)
 }
@@ -73,7 +77,7 @@ fn feed(file: &[u8], charset: Option<&str>) -> String {
     let url = url::Url::parse("http://a.test/blog/feed").unwrap();
     let path = |address: &str| url.join(address).unwrap().path().to_owned();
     let mut words = Vec::new();
-    let report = super::read_fetched(file, Some(&url), charset, &SitemapLimits::default(), &mut |found| {
+    let report = super::read(file, Some(&url), charset, &SitemapLimits::default(), &mut |found| {
         words.push(match found {
             super::Found::Entry(entry) => path(&entry.loc),
             super::Found::Enclosure(address) => format!("+{}", path(&address)),
@@ -208,8 +212,7 @@ fn addresses_that_repeat_a_long_base_count_towards_the_byte_limit() {
     ] {
         let file = format!("<feed xml:base='{base}'>{entries}</feed>");
         let mut found = 0;
-        let report =
-            super::read_fetched(file.as_bytes(), None, None, &limits_of(1 << 20), &mut |_| found += 1);
+        let report = super::read(file.as_bytes(), None, None, &limits_of(1 << 20), &mut |_| found += 1);
         assert_eq!((found, report.cap), ((1 << 20) / (base.len() + 1), Some(SitemapCap::Bytes)));
     }
 }

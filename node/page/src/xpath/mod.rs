@@ -22,7 +22,6 @@ mod tree;
 mod xml;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::rc::Rc;
 
 use ego_tree::NodeId;
@@ -35,7 +34,6 @@ use crate::pattern::Patterns;
 
 /// Why an expression or a document was rejected, or an evaluation stopped.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum XPathError {
     /// The expression is invalid.
     #[error("invalid XPath at character {position}: {message}")]
@@ -82,16 +80,8 @@ pub struct XPath(expr::Expr);
 
 impl XPath {
     /// Parses and type-checks `expr`. `namespaces` maps its prefixes to URIs; `xml` is predefined.
-    pub fn compile(expr: &str, namespaces: &BTreeMap<String, String>) -> Result<Self> {
-        Self::compile_within(expr, namespaces, &Patterns::default())
-    }
-
-    /// As [`Self::compile`], where `re:test()` shares the memory limit of `patterns`.
-    pub fn compile_within(
-        expr: &str,
-        namespaces: &BTreeMap<String, String>,
-        patterns: &Patterns,
-    ) -> Result<Self> {
+    /// `re:test()` shares the memory limit of `patterns`.
+    pub fn compile(expr: &str, namespaces: &BTreeMap<String, String>, patterns: &Patterns) -> Result<Self> {
         parse::parse(expr, namespaces, patterns).map(Self)
     }
 
@@ -150,12 +140,6 @@ impl Document {
     /// The tree, unless `node` is out of its bounds.
     fn tree_with(&self, node: Node) -> Option<&Tree> {
         Some(&self.0.tree).filter(|tree| node.index.max(node.declaration) < tree.len())
-    }
-}
-
-impl fmt::Debug for Document {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Document").field("nodes", &self.0.tree.len()).finish_non_exhaustive()
     }
 }
 

@@ -108,17 +108,4 @@ impl NotRequested {
             Self::Excluded => "excluded",
         }
     }
-
-    /// The inverse of [`as_str`](Self::as_str), for the released `Start::Settle`, which holds text.
-    pub fn parse(text: &str) -> Option<Self> {
-        let all = [
-            Self::Robots,
-            Self::RobotsUnreachable,
-            Self::HostUnreachable,
-            Self::HostBlocked,
-            Self::Crashes,
-            Self::Excluded,
-        ];
-        all.into_iter().find(|reason| reason.as_str() == text)
-    }
 }

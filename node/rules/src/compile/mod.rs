@@ -339,9 +339,7 @@ impl Scope {
             return Some(Box::new(Css::compile(unfiltered::css(&css)?).ok()?));
         }
         let xpath = yaml.string_at("xpath").ok()??;
-        Some(Box::new(
-            XPath::compile_within(unfiltered::xpath(&xpath)?, &self.namespaces, &self.patterns).ok()?,
-        ))
+        Some(Box::new(XPath::compile(unfiltered::xpath(&xpath)?, &self.namespaces, &self.patterns).ok()?))
     }
 
     /// The `fields` of a rule or field, which are evaluated on the matches of `context`.
@@ -526,8 +524,7 @@ impl Scope {
         }
         for xpath in yaml.list_at("xpath")? {
             let compile = |text: &str| {
-                XPath::compile_within(text, &self.namespaces, &self.patterns)
-                    .map_err(|error| error.to_string())
+                XPath::compile(text, &self.namespaces, &self.patterns).map_err(|error| error.to_string())
             };
             selectors.push(Box::new(xpath.compile(compile)?));
             self.review(xpath)?;

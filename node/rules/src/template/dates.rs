@@ -7,7 +7,6 @@ use minijinja::{Environment, Error, ErrorKind, Value};
 
 use super::invalid;
 
-pub(super) const FILTERS: [&str; 4] = ["add_days", "add_months", "days_since", "strftime"];
 const MAX_FORMAT: usize = 256;
 
 pub(super) fn register(environment: &mut Environment<'static>) {

@@ -16,7 +16,6 @@ pub struct Usage {
     /// Those that are compared with a number, or multiplied by one.
     pub numbers: Vec<Path>,
     pub has_slice: bool,
-    pub has_date_filter: bool,
     /// Whether it has `<` or the like, or a chain of comparisons.
     pub orders: bool,
 }
@@ -57,9 +56,6 @@ impl Usage {
                 }
                 Instruction::StoreLocal(name) => usage.locals.push(name.to_owned()),
                 Gt | Gte | Lt | Lte | CompareAndPreserve(_) => usage.orders = true,
-                Instruction::ApplyFilter(name, ..) if super::dates::FILTERS.contains(&name) => {
-                    usage.has_date_filter = true
-                }
                 Instruction::Slice => usage.has_slice = true,
                 Instruction::ApplyFilter(name, ..)
                     if state.apply_filter(name, &[]).is_err_and(is_unknown) =>

@@ -3,7 +3,7 @@ use super::*;
 fn metadata(page: &str) -> Value {
     let (url, content_type) = ("https://shop.example/a/".parse().unwrap(), ContentType::parse(HTML));
     let page = Page { url: &url, content_type: content_type.as_ref(), body: page.as_bytes() };
-    json!(crate::extract_response(&page, None, &Default::default(), None, None, true).metadata)
+    json!(crate::extract_visit(&page, crate::Visit::of(&Default::default()), None, None, true).metadata)
 }
 
 #[test]

@@ -31,7 +31,10 @@ fn run(rules: Option<&str>, content: Option<Content>, content_type: &str, body: 
         let thread = std::thread::Builder::new().stack_size(8 << 20);
         thread.spawn_scoped(scope, || extract(&page, rules.as_ref(), content)).unwrap().join().unwrap()
     });
-    assert_eq!(rules.is_some_and(|rules| rules.applies(&page)), !extraction.counts.is_empty());
+    assert_eq!(
+        rules.is_some_and(|rules| rules.applies_to(&page, &Default::default())),
+        !extraction.counts.is_empty()
+    );
     extraction
 }
 

@@ -1,12 +1,12 @@
 use dolomedes_document::scan::ContentType;
 
 use super::{Page, RuleSet};
-use crate::{Planned, Request, Results, extract_response};
+use crate::{Planned, Request, Results, extract_visit};
 
 fn respond(rules: &RuleSet, to: &Planned, body: &str) -> Results {
     let content_type = ContentType::parse("text/html");
     let page = Page { url: &to.url, content_type: content_type.as_ref(), body: body.as_bytes() };
-    extract_response(&page, None, &to.request, Some(rules), None, false)
+    extract_visit(&page, crate::Visit::of(&to.request), Some(rules), None, false)
 }
 
 fn shown(Planned { url, request, .. }: &Planned) -> String {

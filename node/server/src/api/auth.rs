@@ -26,7 +26,7 @@ const OPEN: [&str; 4] = [
     "/dolomedes.v1.Cluster/Enrol",
 ];
 const REMOVE_NODE: &str = "/dolomedes.v1.Cluster/RemoveNode";
-/// The reply to a removed node that calls [`REMOVE_NODE`]. Workers of earlier releases match this text, so it must not change.
+/// The reply to a removed node that calls [`REMOVE_NODE`]. Workers match this text, so it must not change.
 const CALLER_REMOVED: &str = "the calling node was removed from the cluster; use an access token";
 
 /// Checks the credentials of calls.

@@ -49,7 +49,7 @@ use crate::{
 const RETAIN_FOREVER_MS: u64 = u64::MAX / 4;
 /// Timeout for another node's job status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Asks a node to check the job's options before it reports its status. A node of an earlier release ignores it.
+/// Asks a node to check the job's options before it reports its status.
 const AFTER_UPDATE: &str = "dolomedes-after-update";
 /// Asks a node to look for a new job now, and not at its next poll.
 const AFTER_SUBMISSION: &str = "dolomedes-after-submission";
@@ -262,7 +262,7 @@ impl JobsApi for JobService {
         let node = request.get_ref().node;
         let name = request.get_ref().name.clone();
         let mut reply = self.0.rpc.serve_on(node, request, here, there!(JobsClient.job_on_node)).await?;
-        // The released message cannot get another field.
+        // Nodes of 0.1.3 look for it in the metadata.
         if node == self.0.node.number()
             && !reply.get_ref().working
             && let Some((key, reason)) = self.0.supervisor.why_closed(&name)

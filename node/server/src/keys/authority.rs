@@ -9,7 +9,7 @@ use dolomedes_netproto::peer::{
 };
 use dolomedes_raft::cluster::SecretStore;
 use dolomedes_storage::file;
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock};
 
 use super::{Keys, read, remove};
 
@@ -70,29 +70,29 @@ impl Authority {
 
     /// Whether `ca` is the cluster's CA or a former one.
     pub(crate) fn knows(&self, ca: &Fingerprint) -> bool {
-        self.files().pinnable.contains(ca)
+        self.files.read().pinnable.contains(ca)
     }
 
     /// The trusted CA certificates.
     pub(crate) fn trusted(&self) -> String {
-        self.files().ca.clone()
+        self.files.read().ca.clone()
     }
 
     /// This node's public key.
     pub(crate) fn public_key(&self) -> anyhow::Result<Vec<u8>> {
-        Ok(NodeKey::from_pem(&self.files().identity.key)?.public().to_vec())
+        Ok(NodeKey::from_pem(&self.files.read().identity.key)?.public().to_vec())
     }
 
     /// The CA with this certificate, if this node has its key.
     pub(crate) fn signer(&self, certificate: &str) -> Option<ClusterCa> {
-        let files = self.files();
+        let files = self.files.read();
         let mut keys = files.key.iter().chain(&files.next_key);
         keys.find_map(|key| ClusterCa::from_pem(self.cluster, certificate, key).ok())
     }
 
     /// Stores the key of the CA that replaces the current one. Blocks.
     pub(crate) fn keep_next_key(&self, ca: &ClusterCa) -> anyhow::Result<()> {
-        let _writing = self.lock();
+        let _writing = self.writing.lock();
         file::replace_private(&self.keys.next_ca_key(), ca.key().as_bytes())?;
         self.reload()
     }
@@ -105,8 +105,8 @@ impl Authority {
         ca: &str,
         chain: Option<String>,
     ) -> anyhow::Result<impl Future<Output = ()> + Send + use<>> {
-        let _writing = self.lock();
-        let (before, mut identity) = (self.trusted(), self.files().identity.clone());
+        let _writing = self.writing.lock();
+        let (before, mut identity) = (self.trusted(), self.files.read().identity.clone());
         let renewed = chain.is_some();
         identity.certificate = chain.unwrap_or(identity.certificate);
         Security::mutual(ca, &identity).context("the leader sent credentials that this node cannot use")?;
@@ -126,8 +126,8 @@ impl Authority {
     /// Ends a rotation: the next key becomes the current one, or is deleted if its CA was not adopted. Call it when no
     /// connection from before the rotation is left, since [`SecretStore`] hands the current key out. Blocks.
     pub(crate) fn settle_keys(&self) -> anyhow::Result<()> {
-        let _writing = self.lock();
-        let Some(key) = self.files().next_key.clone() else { return Ok(()) };
+        let _writing = self.writing.lock();
+        let Some(key) = self.files.read().next_key.clone() else { return Ok(()) };
         if self.is_next_key_due() {
             file::replace_private(&self.keys.ca_key(), key.as_bytes())?;
         }
@@ -136,7 +136,7 @@ impl Authority {
     }
 
     fn is_next_key_due(&self) -> bool {
-        let files = self.files();
+        let files = self.files.read();
         files.next_key.as_ref().is_some_and(|key| ClusterCa::from_pem(self.cluster, &files.ca, key).is_ok())
     }
 
@@ -145,23 +145,15 @@ impl Authority {
         *self.files.write() = files;
         Ok(())
     }
-
-    fn files(&self) -> RwLockReadGuard<'_, Files> {
-        self.files.read()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock()
-    }
 }
 
 impl SecretStore for Authority {
     fn secret(&self) -> Option<Bytes> {
-        self.files().key.clone().map(Bytes::from)
+        self.files.read().key.clone().map(Bytes::from)
     }
 
     fn keep(&self, secret: &[u8]) -> Result<(), String> {
-        let _writing = self.lock();
+        let _writing = self.writing.lock();
         if self.is_next_key_due() {
             // `settle_keys` is about to store the same key.
             return Ok(());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dolomedes_netproto::wire::v1::{self, copies_server::Copies as _};
 use dolomedes_raft::command::{QueueState, shards::Query};
+use dolomedes_sink::part::Reader;
 use futures_util::future::join_all;
 use tonic::{Request, Status};
 
@@ -38,7 +39,7 @@ pub(super) struct Readable {
     pub holder: u64,
     /// See [`part_key`].
     pub key: u64,
-    pub input: Input,
+    pub reader: Reader,
     /// Why the part cannot be read whole.
     pub gap: Option<String>,
     /// Whether a cursor may come from a fuller copy.
@@ -96,7 +97,7 @@ impl Store {
         let mut parts = self.readable(job, frontiers.info.state != QueueState::Running).await?;
         parts.retain(|part| [node, 0].contains(&part.holder));
         let gap = parts.iter().find_map(|part| part.gap.clone());
-        Ok(export::stream(parts.into_iter().map(|part| part.input).collect(), gap))
+        Ok(export::stream(parts.into_iter().map(|part| Input::Checked(Box::new(part.reader))).collect(), gap))
     }
 
     /// All parts of a job. If the job has stopped, waits for their last records.
@@ -109,7 +110,7 @@ impl Store {
             parts.push(Readable {
                 holder: holder(&view.record),
                 key: part_key(id.origin, FrontierName::new(&id.job).shard()),
-                input: Input::Checked(Box::new(reader(&copies, &view))),
+                reader: reader(&copies, &view),
                 gap: view.gap(!has_stopped),
                 may_be_short: view.original().is_none(),
             });
@@ -144,15 +145,8 @@ impl Located {
         kind: v1::ResultKind,
         is_gone: bool,
     ) -> Result<(), Status> {
-        let mut keys = Vec::new();
-        let mut bases = Vec::new();
-        for part in &mut self.parts {
-            if let Input::Checked(reader) = &mut part.input {
-                keys.push(part.key);
-                bases.push(reader.base());
-            }
-        }
-        let bases = join_all(bases).await;
+        let keys = Vec::from_iter(self.parts.iter().map(|part| part.key));
+        let bases = join_all(self.parts.iter_mut().map(|part| part.reader.base())).await;
         let is_only_part = keys.len() == 1;
         for (key, base) in keys.into_iter().zip(bases) {
             if let Err(expired) = cursor.check_retention(key, file_name(kind, is_gone), &base, is_only_part) {
@@ -179,8 +173,7 @@ impl Located {
         let mut parts = Vec::new();
         let mut gap = None;
         for part in self.parts.iter().filter(|part| [node, 0].contains(&part.holder)) {
-            // The lines of a part follow once its node has listed its checksums.
-            let Input::Checked(reader) = &part.input else { continue };
+            let reader = &part.reader;
             let offset = cursor.offsets.get(&part.key).copied().unwrap_or(0);
             let (data, has_more) =
                 match read_lines(&mut reader.clone(), file, offset, left, part.may_be_short).await {

@@ -1,7 +1,6 @@
 //! Roles of access tokens, and how a token's role is stored. A core.
 //!
-//! An admin token is stored under its hash. For any other, a marker replaces the last 8 of the hash's 32 bytes. A release
-//! without roles looks up only the plain hash, so it refuses a restricted token instead of granting it every right.
+//! An admin token is stored under its hash. For any other, a marker replaces the last 8 of the hash's 32 bytes.
 
 use dolomedes_raft::command::TokenHash;
 

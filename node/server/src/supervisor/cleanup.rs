@@ -18,7 +18,7 @@ impl Supervisor {
     /// Stops the crawls of a group's jobs that no longer exist, and forgets those that have ended.
     pub(super) fn forget_deleted(&self, group: u32, existing: &BTreeSet<QueueId>) {
         self.jobs.settings.retain(|(of, queue)| of != group || existing.contains(&queue));
-        self.table().retain(|Part { job: (of, queue), .. }, entry| {
+        self.table.lock().retain(|Part { job: (of, queue), .. }, entry| {
             if *of != group || existing.contains(queue) {
                 return true;
             }
@@ -44,9 +44,9 @@ pub(super) async fn run(supervisor: Arc<Supervisor>) {
 /// The directories whose parts have no entry. Blocks.
 fn unused_directories(supervisor: &Supervisor) -> io::Result<Vec<PartDir>> {
     let mut unused = parts_where(&supervisor.store.dir, supervisor.node.number(), |part| {
-        !supervisor.table().contains_key(&part)
+        !supervisor.table.lock().contains_key(&part)
     })?;
-    let has_no_job = |part: Part| supervisor.table().range(Part::all_of(part.job)).next().is_none();
+    let has_no_job = |part: Part| supervisor.table.lock().range(Part::all_of(part.job)).next().is_none();
     unused.extend(parts_where(&supervisor.store.dir.join(copies::DIR), 0, has_no_job)?);
     Ok(unused)
 }

@@ -35,7 +35,7 @@ impl Supervisor {
     }
 
     fn any_working(&self) -> bool {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         for entry in table.values_mut() {
             if let Some(ended) = entry.working.take_if(|working| working.task.is_finished()) {
                 self.conclude(entry, ended);
@@ -47,7 +47,7 @@ impl Supervisor {
     async fn check_delivered(&self, part: Part, info: &QueueInfo, dir: &Path) -> anyhow::Result<()> {
         let name = info.name.trim_start_matches(PREFIX);
         let frontier = self.jobs.frontier(part.job.0, info.name.clone());
-        let undelivered = match self.table().get(&part) {
+        let undelivered = match self.table.lock().get(&part) {
             Some(entry) if entry.is_done() => None,
             Some(entry) if !entry.trouble.is_empty() => Some(entry.trouble.clone()),
             _ => Some("the node has not opened it since it started".to_owned()),

@@ -12,7 +12,7 @@ const WINDOW: Duration = Duration::from_secs(30);
 
 impl Supervisor {
     pub(crate) fn load(&self) -> Vec<v1::JobLoad> {
-        let table = self.table();
+        let table = self.table.lock();
         let mut jobs = BTreeMap::<&str, Vec<&Watch>>::new();
         for entry in table.values().filter(|entry| entry.working.is_some()) {
             jobs.entry(entry.name.job()).or_default().push(&entry.watch);

@@ -26,7 +26,6 @@ use dolomedes_crawl::crawl::{Frontier, Shared, Stats, Watch};
 use dolomedes_options::clock::Clock;
 use dolomedes_raft::{cluster::ClusterNode, command::QueueState, machine::read::QueueInfo};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
 pub(crate) use self::table::Table;
@@ -152,7 +151,7 @@ impl Supervisor {
     async fn find_received(&self) -> std::io::Result<()> {
         for found in self.store.directories().await? {
             if !self.store.is_own(found.part) || found.job.is_shard() {
-                self.entry(&mut self.table(), &found.job, found.part);
+                self.entry(&mut self.table.lock(), &found.job, found.part);
             }
         }
         Ok(())
@@ -164,7 +163,8 @@ impl Supervisor {
         if name.is_shard() && self.shard(own.job).is_none() {
             return;
         }
-        let received: Vec<Part> = self.table().range(Part::all_of(own.job)).map(|(part, _)| *part).collect();
+        let received: Vec<Part> =
+            self.table.lock().range(Part::all_of(own.job)).map(|(part, _)| *part).collect();
         for part in received.into_iter().filter(|part| *part != own).chain([own]) {
             self.reconcile_part(name, part, info);
         }
@@ -204,7 +204,7 @@ impl Supervisor {
             is_own: self.store.is_own(part),
             is_draining: self.node.is_draining(),
         };
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if table.get(&part).is_some_and(Entry::is_done) && decide(RunState::Delivered, demand).is_none() {
             return;
         }
@@ -306,7 +306,7 @@ impl Supervisor {
     /// Stops the part's run for a hand-over or for retention, and waits for its end.
     pub(crate) async fn begin_transit(&self, job: &str, part: Part) -> anyhow::Result<Transit> {
         let name = FrontierName::new(job);
-        if std::mem::replace(&mut self.entry(&mut self.table(), &name, part).in_transit, true) {
+        if std::mem::replace(&mut self.entry(&mut self.table.lock(), &name, part).in_transit, true) {
             anyhow::bail!(
                 "these records are already being handed over or pruned; try again when that has ended"
             );
@@ -314,7 +314,7 @@ impl Supervisor {
 
         let transit = Transit(self.table.clone(), part);
         loop {
-            match self.table().get(&part).and_then(|entry| entry.working.as_ref()) {
+            match self.table.lock().get(&part).and_then(|entry| entry.working.as_ref()) {
                 Some(working) => working.stop.cancel(),
                 None => return Ok(transit),
             }
@@ -391,7 +391,7 @@ impl Supervisor {
     pub async fn stop(&self) {
         self.jobs.stopping.cancel();
         let working: Vec<RunningJob> =
-            self.table().values_mut().filter_map(|entry| entry.working.take()).collect();
+            self.table.lock().values_mut().filter_map(|entry| entry.working.take()).collect();
         let mut ending = futures_util::future::join_all(working.into_iter().map(|working| working.task));
         if tokio::time::timeout(self.node.extend(CLOSE_TIMEOUT), &mut ending).await.is_err() {
             tracing::info!(
@@ -409,13 +409,9 @@ impl Supervisor {
     /// Aborts all crawls, for a node that can no longer use the cluster.
     pub fn abort(&self) {
         self.jobs.stopping.cancel();
-        for working in self.table().values_mut().filter_map(|entry| entry.working.take()) {
+        for working in self.table.lock().values_mut().filter_map(|entry| entry.working.take()) {
             working.task.abort();
         }
         self.jobs.closing.cancel();
-    }
-
-    fn table(&self) -> MutexGuard<'_, BTreeMap<Part, Entry>> {
-        self.table.lock()
     }
 }

@@ -38,10 +38,10 @@ pub(super) async fn run(supervisor: Arc<Supervisor>) {
         loop {
             sleep(POLL).await;
             let mut parts = Vec::new();
-            for (part, entry) in supervisor.table().iter().filter(|(_, entry)| entry.held) {
+            for (part, entry) in supervisor.table.lock().iter().filter(|(_, entry)| entry.held) {
                 parts.push((*part, entry.name.clone(), entry.job_ended_at.filter(|_| entry.is_done())));
             }
-            attempts.retain(|part, _| supervisor.table().contains_key(part));
+            attempts.retain(|part, _| supervisor.table.lock().contains_key(part));
             for (part, name, ended_at) in parts {
                 supervisor.prune_if_due(&name, part, ended_at, attempts.entry(part).or_default()).await;
             }
@@ -88,7 +88,7 @@ impl Supervisor {
                     .then(|| format!("warning: --keep has failed, and is tried again later: {error:#}"))
             }
         };
-        if let Some((message, entry)) = message.zip(self.table().get(&part)) {
+        if let Some((message, entry)) = message.zip(self.table.lock().get(&part)) {
             entry.watch.say(name.job(), self.clock.now_ms(), message);
         }
     }

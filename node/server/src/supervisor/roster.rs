@@ -36,7 +36,7 @@ impl Supervisor {
 
     fn note_due_times(&self, group: u32, listing: &Listing) {
         let now = Instant::now();
-        let table = self.table();
+        let table = self.table.lock();
         let mut roster = self.roster();
         for job in roster.values_mut() {
             job.due.remove(&group);
@@ -84,7 +84,7 @@ impl Supervisor {
     /// Whether a listing that was handled before needs nothing now: its jobs sleep or have ended, and their parts are closed.
     pub(super) fn is_at_rest(&self, group: u32, listing: &Listing) -> bool {
         let now = Instant::now();
-        let table = self.table();
+        let table = self.table.lock();
         let roster = self.roster();
         let origin = self.node.number();
         if listing.frontiers().any(|it| !table.contains_key(&Part { job: it.id, origin })) {
@@ -105,7 +105,7 @@ impl Supervisor {
 
     /// [`SLEEPING`] or [`WAITING`], and the reason.
     pub(crate) fn why_closed(&self, name: &str) -> Option<(&'static str, String)> {
-        let is_full = super::open_jobs(&self.table(), name) >= MAX_RUNNING;
+        let is_full = super::open_jobs(&self.table.lock(), name) >= MAX_RUNNING;
         let roster = self.roster();
         let job = roster.get(name)?;
         if job.phase == Phase::Asleep {

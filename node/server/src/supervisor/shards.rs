@@ -187,7 +187,7 @@ impl Supervisor {
 
     /// Divides each job's `--concurrency` among its shards on this node, by their numbers of hosts with work.
     pub(super) fn divide_concurrency(&self) {
-        let table = self.table();
+        let table = self.table.lock();
         let (known, mut jobs) = (self.known(), BTreeMap::<JobId, Vec<_>>::new());
         for (part, entry) in
             table.iter().filter(|(part, entry)| entry.working.is_some() && self.store.is_own(**part))

@@ -46,12 +46,12 @@ impl Supervisor {
 
     /// The current or last run of a job on this node, or of each of its shards.
     pub(crate) fn watches(&self, name: &str) -> Vec<Arc<Watch>> {
-        self.own(&self.table(), name).into_iter().map(|(_, entry)| entry.watch.clone()).collect()
+        self.own(&self.table.lock(), name).into_iter().map(|(_, entry)| entry.watch.clone()).collect()
     }
 
     /// The status of a job on this node. The sinks include received parts.
     pub(crate) fn on_node(&self, name: &str, lines: usize) -> v1::JobOnNodeReply {
-        let table = self.table();
+        let table = self.table.lock();
         let own = self.own(&table, name);
         let Some((_, first)) = own.first() else { return v1::JobOnNodeReply::default() };
         let entries = || own.iter().map(|(_, entry)| *entry);
@@ -100,11 +100,11 @@ impl Supervisor {
         problems
             .extend(self.disk_shortage().clone().map(|cause| found_by(self.node.number(), DISK, "", cause)));
         let members = self.node.members();
-        let mut faults = Vec::from_iter(self.table().values().flat_map(|entry| entry.watch.faults()));
+        let mut faults = Vec::from_iter(self.table.lock().values().flat_map(|entry| entry.watch.faults()));
         faults.retain(|fault| members.contains_key(&fault.node));
         problems.extend(of_faults(faults));
 
-        for entry in self.table().values() {
+        for entry in self.table.lock().values() {
             let problem = |kind, cause| found_by(self.node.number(), kind, entry.name.job(), cause);
             let blocked = entry.blocked_sinks();
             if blocked.is_empty()

@@ -26,7 +26,7 @@ impl Supervisor {
         let queue = format!("{PREFIX}{job}");
         let Ok(Some((_, spec))) = self.node.queue(self.node.group_of(&queue), &queue).await else { return };
         let Ok(spec) = Spec::read(&spec) else { return };
-        for entry in self.table().values().filter(|entry| entry.name.job() == job) {
+        for entry in self.table.lock().values().filter(|entry| entry.name.job() == job) {
             if let Some(run) = &entry.working
                 && run.options.get() != Some(&spec)
             {

@@ -20,11 +20,11 @@ pub(super) struct Check {
 impl Timetable {
     /// Runs the checks that are due. One that fails comes due again later.
     pub(super) async fn check_results(&self, actions: &dyn Actions) {
-        let due = mem::take(&mut self.memory().checks);
+        let due = mem::take(&mut self.memory.lock().checks);
         let run = |check: Check| async move {
             let limit = self.jobs.node.extend(JOB_TIMEOUT / 2);
             if let Ok(Ok(Some(is_incomplete))) = timeout(limit, self.is_incomplete(&check, actions)).await
-                && let Some(watch) = self.memory().watches.get_mut(&check.listed.id)
+                && let Some(watch) = self.memory.lock().watches.get_mut(&check.listed.id)
             {
                 watch.is_incomplete = Some(is_incomplete);
             }

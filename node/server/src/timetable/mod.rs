@@ -26,7 +26,7 @@ use futures_util::{
     future::{join, join_all},
     stream,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
@@ -126,18 +126,14 @@ impl Timetable {
         Self { jobs, supervisor, turn: Default::default(), memory: Mutex::default() }
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock()
-    }
-
     /// Empty unless this node leads group 0.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
-        self.memory().problems.values().cloned().collect()
+        self.memory.lock().problems.values().cloned().collect()
     }
 
     /// Empty unless this node leads group 0.
     pub(crate) fn watches(&self) -> Vec<RoundWatch> {
-        self.memory().watches.values().cloned().collect()
+        self.memory.lock().watches.values().cloned().collect()
     }
 
     /// Runs until the node stops.
@@ -150,7 +146,7 @@ impl Timetable {
                 if meta.watch().borrow().leads {
                     join_all(node.queue_groups().map(|group| self.pass(group, &actions))).await;
                 } else {
-                    *self.memory() = Memory::default();
+                    *self.memory.lock() = Memory::default();
                 }
             }
         };
@@ -187,7 +183,7 @@ impl Timetable {
         let settings_updates = self.jobs.settings_updates();
         let Some(listing) = self.listing(group).await else { return };
         let started = Instant::now();
-        if self.memory().passes.get(&group).is_some_and(|last| {
+        if self.memory.lock().passes.get(&group).is_some_and(|last| {
             last.listing.is_same(&listing)
                 && last.settings_updates == settings_updates
                 && started < last.until
@@ -199,13 +195,13 @@ impl Timetable {
         let turns = Vec::from_iter(listing.jobs().map(|job| self.take_turn(job, actions)));
         let waits: Vec<Duration> = stream::iter(turns).buffer_unordered(JOBS_AT_ONCE).collect().await;
         let quiet = waits.into_iter().fold(MAX_QUIET, Duration::min);
-        self.memory().passes.insert(group, Pass { listing, settings_updates, until: started + quiet });
+        self.memory.lock().passes.insert(group, Pass { listing, settings_updates, until: started + quiet });
     }
 
     fn forget_deleted(&self, group: u32, listing: &Listing) {
         let listed: BTreeSet<u64> = listing.iter().map(|it| it.info.id).collect();
         let exists = |(of, queue): &JobId| *of != group || listed.contains(queue);
-        let mut memory = self.memory();
+        let mut memory = self.memory.lock();
         memory.records.retain(|job, _| exists(job));
         memory.problems.retain(|job, _| exists(job));
         memory.watches.retain(|job, _| exists(job));
@@ -216,22 +212,23 @@ impl Timetable {
     /// Follows a job and reports its failures. Returns when to look at it again.
     async fn take_turn(&self, job: &Listed, actions: &dyn Actions) -> Duration {
         let turn = timeout(self.jobs.node.extend(JOB_TIMEOUT), self.follow(job, actions)).await;
-        let wait =
-            match turn.unwrap_or_else(|_| Err(Status::unavailable("the cluster does not answer in time"))) {
-                Ok(wait) => wait,
-                Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {
-                    let since = *self.memory().unavailable_since.entry(job.id).or_insert_with(Instant::now);
-                    if since.elapsed() >= MAX_UNREPORTED {
-                        self.report(&job.name, job.id, Some(status.message().to_owned()));
-                    }
-                    return Duration::ZERO;
-                }
-                Err(status) => {
+        let wait = match turn
+            .unwrap_or_else(|_| Err(Status::unavailable("the cluster does not answer in time")))
+        {
+            Ok(wait) => wait,
+            Err(status) if matches!(status.code(), Code::Unavailable | Code::Unknown) => {
+                let since = *self.memory.lock().unavailable_since.entry(job.id).or_insert_with(Instant::now);
+                if since.elapsed() >= MAX_UNREPORTED {
                     self.report(&job.name, job.id, Some(status.message().to_owned()));
-                    RETRY_DELAY
                 }
-            };
-        self.memory().unavailable_since.remove(&job.id);
+                return Duration::ZERO;
+            }
+            Err(status) => {
+                self.report(&job.name, job.id, Some(status.message().to_owned()));
+                RETRY_DELAY
+            }
+        };
+        self.memory.lock().unavailable_since.remove(&job.id);
         wait
     }
 
@@ -270,7 +267,7 @@ impl Timetable {
     /// Keeps the job's gauges up to date, and has its results checked when that is due.
     fn watch(&self, listed: &Listed, job: Observed, settings: &Settings, is_late: bool) {
         let (now, is_continuous) = (Instant::now(), settings.every_ms.is_some());
-        let mut memory = self.memory();
+        let mut memory = self.memory.lock();
         let watch =
             memory.watches.entry(listed.id).or_insert_with(|| RoundWatch::new(&listed.name, job, now));
         watch.is_late = is_late;
@@ -305,7 +302,7 @@ impl Timetable {
 
     /// Sets or clears the problem of a job.
     fn report(&self, name: &str, id: JobId, cause: Option<String>) {
-        let problems = &mut self.memory().problems;
+        let problems = &mut self.memory.lock().problems;
         let Some(cause) = cause else {
             problems.remove(&id);
             return;
@@ -319,7 +316,7 @@ impl Timetable {
     /// Reads and writes only if the listing does not match the remembered record. `None` if the job is deleted.
     async fn current(&self, listed: &Listed) -> Result<Option<Current>, Status> {
         let (name, id) = (&*listed.name, listed.id);
-        let known = self.memory().records.get(&id).cloned();
+        let known = self.memory.lock().records.get(&id).cloned();
         if let Some(record) = known
             && let Some(settings) = self.jobs.settings(name, id).await.map_err(failed)?
         {
@@ -368,7 +365,7 @@ impl Timetable {
                 _ => return Err(Status::unavailable("the job's times have just changed; try again")),
             }
         }
-        self.memory().records.insert(id, record.clone());
+        self.memory.lock().records.insert(id, record.clone());
         Ok(Some(Current { job, settings, record }))
     }
 

@@ -96,16 +96,9 @@ impl Truncated {
 }
 
 const FORMAT: u8 = 1;
-/// The format of records with items: this byte, then [`Extended`].
-const ITEMS_FORMAT: u8 = 2;
-/// The same with a visit, a capture, skipped links, a file or a rendering.
-const VISIT_FORMAT: u8 = 3;
-/// The same without a page.
-const GONE_FORMAT: u8 = 4;
-/// The same with a page whose body is an attachment.
-const LARGE_FORMAT: u8 = 5;
-/// The same with links.
-const LINKS_FORMAT: u8 = 6;
+/// The formats of records with extras: this byte, then [`Extended`]. Each has added fields to the one before.
+const FIRST_EXTENDED: u8 = 2;
+const EXTENDED: u8 = 6;
 
 #[derive(prost::Message)]
 struct Extended {
@@ -244,20 +237,16 @@ impl Envelope {
         out.finish()
     }
 
-    /// The bytes of a spool record with extras, in the oldest format that can hold them.
+    /// The bytes of a spool record.
     pub fn encode(
         &self,
         Extras { items, visit, capture, skipped, file, rendering, gone, large_body, links, .. }: Extras,
     ) -> Vec<u8> {
-        let format = match (&visit, &capture, skipped.is_empty() && file.is_none() && rendering.bytes() == 0)
-        {
-            _ if !links.is_empty() => LINKS_FORMAT,
-            _ if large_body.is_some() => LARGE_FORMAT,
-            _ if self.line.is_empty() && items.len() + gone.len() > 0 => GONE_FORMAT,
-            (None, None, true) if items.is_empty() => return self.encode_plain(),
-            (None, None, true) => ITEMS_FORMAT,
-            _ => VISIT_FORMAT,
-        };
+        let lines = items.len() + skipped.len() + gone.len() + links.len() + rendering.bytes();
+        if lines == 0 && visit.is_none() && capture.is_none() && file.is_none() && large_body.is_none() {
+            return self.encode_plain();
+        }
+
         let encode = |exchange| {
             let mut out = Encoder::with_capacity(1024);
             encode_exchange(&mut out, exchange);
@@ -278,7 +267,7 @@ impl Envelope {
             links,
         };
         let mut bytes = Vec::with_capacity(1 + record.encoded_len());
-        bytes.push(format);
+        bytes.push(EXTENDED);
         record.encode_raw(&mut bytes);
         bytes
     }
@@ -288,47 +277,30 @@ impl Envelope {
         use dolomedes_storage::Error;
         const PLACE: &str = "a spool record";
         match bytes.first() {
-            Some(&(ITEMS_FORMAT..=LINKS_FORMAT)) => {
-                let Extended {
-                    envelope,
-                    items,
-                    visit,
-                    capture,
-                    skipped,
-                    file,
-                    resources,
-                    dom,
-                    gone,
-                    large_body,
-                    links,
-                } = Extended::decode(bytes.slice(1..))
-                    .map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
+            Some(&(FIRST_EXTENDED..=EXTENDED)) => {
+                let record = Extended::decode(bytes.slice(1..));
+                let record = record.map_err(|error| Error::corrupt(PLACE, error.to_string()))?;
                 let decode = |bytes: &Bytes| {
                     decode_exchange(&mut Decoder::new("spool record", bytes), |part| bytes.slice_ref(part))
                 };
-                let rendering =
-                    Rendering { resources: resources.iter().map(decode).collect::<Result<_, _>>()?, dom };
-                Ok((
-                    Self::decode_plain(&envelope)?,
-                    Extras {
-                        items,
-                        visit,
-                        capture,
-                        skipped,
-                        file,
-                        rendering,
-                        gone,
-                        large_body,
-                        links,
-                        new_attachment: None,
-                    },
-                ))
+                let resources = record.resources.iter().map(decode).collect::<Result<_, _>>()?;
+                let extras = Extras {
+                    items: record.items,
+                    visit: record.visit,
+                    capture: record.capture,
+                    skipped: record.skipped,
+                    file: record.file,
+                    rendering: Rendering { resources, dom: record.dom },
+                    gone: record.gone,
+                    large_body: record.large_body,
+                    links: record.links,
+                    new_attachment: None,
+                };
+                Ok((Self::decode_plain(&record.envelope)?, extras))
             }
-            Some(&found) if found > LINKS_FORMAT => Err(Error::UnknownFormat {
-                place: PLACE.into(),
-                found: found.into(),
-                known: LINKS_FORMAT.into(),
-            }),
+            Some(&found) if found > EXTENDED => {
+                Err(Error::UnknownFormat { place: PLACE.into(), found: found.into(), known: EXTENDED.into() })
+            }
             _ => Ok((Self::decode_plain(bytes)?, Extras::default())),
         }
     }

@@ -47,7 +47,6 @@ pub use settings::spec::{SinkConfig, SinkSettings};
 pub use table::catalog::Catalog;
 pub use table::columns::ColumnTypes;
 pub use table::file::table_file;
-pub use warc::head::{request_head, response_head};
 pub use warc::{Warc, WarcOptions, merge_indexes};
 
 use crate::totals::Totals;

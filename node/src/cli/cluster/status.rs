@@ -19,9 +19,9 @@ use crate::cli::optional;
 /// The replication state, with what probes add to it: consensus alone cannot tell an idle replica from a dead one.
 pub(super) struct Report {
     status: v1::StatusReply,
-    /// Empty if the node is too old to report it.
+    /// Empty if the node has not answered.
     health: v1::HealthReply,
-    /// `None` in a local status, or if the cluster is too old.
+    /// `None` in a local status, or after a warning.
     placement: Option<v1::PlacementStatus>,
     /// Of the nodes that answer and are new enough.
     views: Vec<NodeView>,

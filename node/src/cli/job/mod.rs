@@ -404,8 +404,9 @@ async fn wait(
         shown.nodes.clear();
     }
     if strict && shown.completeness.is_none() {
-        let remedy = if shown.warnings.is_empty() { "upgrade every node" } else { "run `job wait` again" };
-        anyhow::bail!("--strict: the cluster cannot tell whether the result is complete; {remedy}");
+        anyhow::bail!(
+            "--strict: the cluster cannot tell whether the result is complete; run `job wait` again"
+        );
     }
     shown.completeness.get_or_insert_default();
 
@@ -423,9 +424,9 @@ async fn wait(
     match shown.completeness.and_then(|list| list.complete) {
         _ if !finished => Ok(Exit::Failed),
         Some(false) if strict => Ok(Exit::Incomplete),
-        None if strict => anyhow::bail!(
-            "--strict cannot tell whether the result is complete: the job has started again, or a node needs an upgrade"
-        ),
+        None if strict => {
+            anyhow::bail!("--strict cannot tell whether the result is complete: the job has started again")
+        }
         _ => Ok(Exit::Done),
     }
 }

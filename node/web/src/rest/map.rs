@@ -45,7 +45,7 @@ impl Links {
         let mut entries = Vec::new();
         let charset = input.content_type.as_ref().and_then(|it| it.charset.as_deref());
         let limits = SitemapLimits::default();
-        let report = sitemap::read_fetched(&input.body, Some(&input.url), charset, &limits, &mut |found| {
+        let report = sitemap::read(&input.body, Some(&input.url), charset, &limits, &mut |found| {
             if let sitemap::Found::Entry(entry) = found {
                 entries.extend(input.url.join_as_written(&entry.loc));
             }

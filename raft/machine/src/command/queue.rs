@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Consumer, Fence, LogTime, MessageId};
 
 /// A queue's rules.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueConfig {
     /// Number of failed attempts (requested retries and expired leases) after which a message is a dead letter. At least
     /// 1.

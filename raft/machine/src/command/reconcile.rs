@@ -196,7 +196,7 @@ pub struct Status {
     /// When its schedule next makes a message ready.
     #[prost(uint64, optional, tag = "9")]
     pub next_due: Option<u64>,
-    /// The messages that it has ended in all rounds. `None` from an older node.
+    /// The messages that it has ended in all rounds.
     #[prost(uint64, optional, tag = "10")]
     pub results: Option<u64>,
     /// Whether its round still needs [`Step::Sweep`].

@@ -82,7 +82,7 @@ async fn open(
         check.await.map_err(ClusterError::Start)?;
     }
     let (floor, engine) = blocking(move || {
-        let engine = RocksEngine::open_with_unlogged_writes(db, bounds)?;
+        let engine = RocksEngine::open_as(db, bounds, true)?;
         if floor.cluster_version() < MIN_CLUSTER_VERSION {
             floor.raise_cluster_version(MIN_CLUSTER_VERSION)?;
         }

@@ -53,13 +53,6 @@ impl GroupHandler {
         self.lock().insert(group.number(), group.endpoint());
     }
 
-    /// Stops handling RPCs for the group and closes its streams.
-    pub fn remove(&self, group: u32) {
-        if let Some(endpoint) = self.lock().remove(&group) {
-            endpoint.close();
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Endpoint>>> {
         self.groups.lock()
     }

@@ -15,14 +15,6 @@ pub fn install(site: &Site, host: &str, pages: usize, refusal: impl Fn() -> Repl
     });
 }
 
-/// Serves a host that answers every page with this status.
-pub fn always(site: &Site, host: &str, status: u16) {
-    site.host(host, move |request: &Request| match request.path.as_str() {
-        "/robots.txt" => Reply::not_found(),
-        _ => Reply::page("Go away", [""; 0]).code(status),
-    });
-}
-
 /// A rejection with Retry-After in seconds.
 pub fn in_seconds(status: u16, seconds: &str) -> Reply {
     Reply::page("Later", [""; 0]).code(status).header("Retry-After", seconds)

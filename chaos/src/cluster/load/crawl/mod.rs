@@ -69,7 +69,7 @@ struct Crawl {
 pub(super) async fn crawl(mut client: Client, shutdown: Arc<Shutdown>) -> Result<(), Violation> {
     let crawl = Arc::new(Crawl::create(&mut client).await?);
     let checked = crawl.clone().run(&mut client, &shutdown).await;
-    let trace = std::mem::take(&mut crawl.environment().trace);
+    let trace = std::mem::take(&mut crawl.environment.lock().trace);
     for (at, what) in trace {
         crawl.world.trace_at(1_000 * at.true_ms, format!("crawler {}: {what}", at.run));
     }
@@ -110,13 +110,9 @@ impl Crawl {
             max_lost: u32::MAX,
             capacity: 1_000_000,
             key_delay_ms: delay_ms,
-            key_concurrency: 0,
             retention_ms: RETENTION_MS,
-            unit_budget: None,
-            byte_budget: None,
-            key_unit_budget: None,
-            key_byte_budget: None,
             finishes: true,
+            ..QueueConfig::default()
         };
         let (queue, sharded) = if client.world.layout == Layout::Shards {
             let sharded = Sharded::create(client, "job/crawled", &config).await?;
@@ -191,10 +187,6 @@ impl Crawl {
         Ok(())
     }
 
-    fn environment(&self) -> MutexGuard<'_, Environment> {
-        self.environment.lock()
-    }
-
     /// Records whether an incarnation is idle.
     fn set_idle(&self, crawler: (u64, u32), idle: bool) {
         let mut idle_nodes = self.idle_nodes.lock();
@@ -252,7 +244,7 @@ impl Crawl {
                 Err(Stop::Cut) => {}
             }
         }
-        let environment = self.environment();
+        let environment = self.environment.lock();
         environment.check(&found, job)?;
         self.world.count("pages with a record", found.len() as u64);
         self.world.count("hosts that changed nodes", environment.moves);

@@ -91,7 +91,7 @@ impl Node {
         let run = u32::try_from(self.incarnation).unwrap_or(u32::MAX);
         let at = Moment { true_ms, clock_ms: true_ms + true_ms / DRIFT, run };
         let sync_ms = self.crawl.world.sync_ms(self.number);
-        let mut environment = self.crawl.environment();
+        let mut environment = self.crawl.environment.lock();
         let mut files = self.files.lock();
         act(&mut Context {
             at,

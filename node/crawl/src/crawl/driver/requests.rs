@@ -11,7 +11,6 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Event, Run, TaskRef};
 use crate::{
     middleware::BoxFuture,
-    model::error_code::NotRequested,
     politeness::shared::Permit,
     schedule::scheduler::{HostId, Start},
     stages::s7_commit::record::Visited,
@@ -84,8 +83,6 @@ impl Run {
                     probe: None,
                     is_deferred: false,
                 };
-                // The scheduler gives no other reasons. The fallback leaves the URL to `--retry-failed`.
-                let reason = NotRequested::parse(reason).unwrap_or(NotRequested::HostUnreachable);
                 tokio::spawn(async move {
                     let visited =
                         stages.settle(&work, revisit, reason, preflight.causes.get(&work.url)).await;

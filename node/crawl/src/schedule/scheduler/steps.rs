@@ -5,7 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dolomedes_raft::command::{LeaseRef, LeaseRefill, MessageId, PolitenessUpdate};
 
-use crate::{model::task::LeasedTask, robots::RobotsVerdict};
+use crate::{
+    model::{error_code::NotRequested, task::LeasedTask},
+    robots::RobotsVerdict,
+};
 
 /// A leased host. Ids are never reused, so a late event cannot affect another host.
 pub type HostId = u64;
@@ -46,7 +49,7 @@ pub enum Start {
         /// The URL.
         work: LeasedTask,
         /// The reason, as a short code.
-        reason: &'static str,
+        reason: NotRequested,
     },
 }
 

@@ -3,7 +3,7 @@
 use dolomedes_browser::Storage;
 use http::{HeaderMap, header};
 use lru::LruCache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use url::{Origin, Url};
 
 use super::request::Requester;
@@ -23,12 +23,8 @@ impl Default for LocalStorage {
 }
 
 impl LocalStorage {
-    fn lock(&self) -> MutexGuard<'_, LruCache<(Origin, u64), Storage>> {
-        self.0.lock()
-    }
-
     pub(crate) fn get(&self, url: &Url, round: u64) -> Storage {
-        self.lock().get(&(url.origin(), round)).cloned().unwrap_or_default()
+        self.0.lock().get(&(url.origin(), round)).cloned().unwrap_or_default()
     }
 
     /// Applies only what one page has changed, because others run at the same time.
@@ -36,7 +32,7 @@ impl LocalStorage {
         if *before == after {
             return;
         }
-        let mut origins = self.lock();
+        let mut origins = self.0.lock();
         let kept = origins.get_or_insert_mut((url.origin(), round), Storage::new);
         kept.retain(|key, _| after.contains_key(key) || !before.contains_key(key));
         kept.extend(after.into_iter().filter(|(key, value)| before.get(key) != Some(value)));

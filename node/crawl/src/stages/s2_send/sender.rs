@@ -37,7 +37,7 @@ pub(crate) struct Fetchers {
 impl Fetchers {
     pub(crate) fn new(config: FetcherConfig, transport: TransportOptions) -> Result<Self, ConfigError> {
         Ok(Self {
-            default: Fetcher::with_transport(config.clone(), &transport)?,
+            default: Fetcher::new(config.clone(), &transport)?,
             config,
             transport,
             proxied: Mutex::new(LruCache::unbounded()),
@@ -51,10 +51,7 @@ impl Fetchers {
             proxied.pop_lru();
         }
         let create = || {
-            Fetcher::with_transport(
-                FetcherConfig { proxy: Some(proxy.clone()), ..self.config.clone() },
-                &self.transport,
-            )
+            Fetcher::new(FetcherConfig { proxy: Some(proxy.clone()), ..self.config.clone() }, &self.transport)
         };
         proxied.try_get_or_insert(proxy.clone(), create).cloned()
     }

@@ -13,7 +13,7 @@ use dolomedes_document::url::host_key;
 use dolomedes_fetch::{FetchFailure, Fetched};
 use http::header;
 use lru::LruCache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use url::Url;
 
@@ -90,10 +90,6 @@ impl<T> Cells<T> {
     }
 }
 
-fn lock<T>(cells: &Mutex<T>) -> MutexGuard<'_, T> {
-    cells.lock()
-}
-
 pub(super) struct Cache {
     /// `None` for a response that cannot be shared.
     cells: Mutex<Cells<Option<Arc<Resource>>>>,
@@ -113,12 +109,12 @@ impl Cache {
     ) -> F::Output {
         let is_stale =
             |it: &Option<Arc<Resource>>| it.as_ref().is_none_or(|it| it.received.elapsed() >= self.time);
-        let (cell, mut own) = (lock(&self.cells).get(key, is_stale), None);
+        let (cell, mut own) = (self.cells.lock().get(key, is_stale), None);
         let fill = async {
             let shared = own.insert(fetch().await).as_ref().ok().filter(|it| it.is_shareable())?.clone();
             let bytes =
                 shared.response.body.len() + shared.response.wire.as_ref().map_or(0, |wire| wire.len());
-            lock(&self.cells).put(key, cell.clone(), bytes);
+            self.cells.lock().put(key, cell.clone(), bytes);
             Some(shared)
         };
         match (cell.get_or_init(|| fill).await, own) {
@@ -140,11 +136,11 @@ impl Default for Robots {
 impl Robots {
     pub(crate) async fn of(&self, url: &Url, requester: &Requester) -> Arc<RobotsFetched> {
         let (host, now_ms) = (host_key(url), requester.clock.now_ms());
-        let cell = lock(&self.0).get(&host, |known| !known.verdict.is_fresh(now_ms));
+        let cell = self.0.lock().get(&host, |known| !known.verdict.is_fresh(now_ms));
         let fetch = async {
             let fetched = Box::pin(requester.robots(&host, None, Duration::ZERO, &|| {})).await;
             let sitemaps: usize = fetched.verdict.sitemaps().iter().map(|url| url.as_str().len()).sum();
-            lock(&self.0).put(&host, cell.clone(), fetched.verdict.heap_bytes() + sitemaps);
+            self.0.lock().put(&host, cell.clone(), fetched.verdict.heap_bytes() + sitemaps);
             Arc::new(fetched)
         };
         cell.get_or_init(|| fetch).await.clone()

@@ -182,10 +182,10 @@ impl Extractor {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), note.clone());
         }
         if !output.duplicates.is_empty() {
-            self.watch.stats.rule_health().count_duplicates(&output.duplicates, &output.conflicts);
+            self.watch.stats.rule_health.lock().count_duplicates(&output.duplicates, &output.conflicts);
         }
         if !output.found.extraction.counts.is_empty() {
-            let warnings = self.watch.stats.rule_health().count(&output.found.extraction.counts);
+            let warnings = self.watch.stats.rule_health.lock().count(&output.found.extraction.counts);
             warnings
                 .into_iter()
                 .for_each(|text| self.watch.warn("rules", &self.job, self.clock.now_ms(), text));
@@ -194,7 +194,7 @@ impl Extractor {
 
     /// Reports the health of the rules at the end of a run. `has_ended`: it was not interrupted.
     pub(crate) fn report(&self, has_ended: bool) {
-        let mut health = self.watch.stats.rule_health();
+        let mut health = self.watch.stats.rule_health.lock();
         let now = self.clock.now_ms();
         if !has_ended {
             health.set_partial();
@@ -308,9 +308,9 @@ impl Extractor {
         for warning in version.rules.warnings() {
             self.watch.warn("rules", &self.job, self.clock.now_ms(), format!("in the rules: {warning}"));
         }
-        self.watch.stats.rule_health().set_rules(&version.profiles);
+        self.watch.stats.rule_health.lock().set_rules(&version.profiles);
         for rule in version.profiles.iter().filter(|rule| rule.calls) {
-            self.watch.stats.rule_health().allow_idle(&rule.name);
+            self.watch.stats.rule_health.lock().allow_idle(&rule.name);
         }
         *self.current.lock() = Some(Arc::new(version));
         Ok(id)

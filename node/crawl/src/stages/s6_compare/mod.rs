@@ -182,7 +182,7 @@ impl Comparer {
                 last.confirm(&mut draft.page);
                 confirmed.clone_from(&last.shortfalls);
                 if last.items.is_some() {
-                    self.reporter.stats().rule_health().confirm();
+                    self.reporter.stats().rule_health.lock().confirm();
                 }
             }
             _ => {}

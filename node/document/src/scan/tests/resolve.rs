@@ -65,7 +65,7 @@ fn dropped_references_are_counted() {
     );
     let long = format!("<a href={}>", "x".repeat(MAX_URL));
     let links = resolved(&long, "http://h/");
-    assert_eq!((links.len(), links.counts.too_long), (0, 1));
+    assert_eq!((links.iter().count(), links.counts.too_long), (0, 1));
 }
 
 #[test]

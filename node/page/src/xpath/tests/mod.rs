@@ -9,7 +9,11 @@ use super::tree::{MAX_DEPTH, MAX_NODES};
 use super::{Document, Node, Result, Value, XPath};
 
 fn compile(expr: &str) -> Result<XPath> {
-    XPath::compile(expr, &BTreeMap::from([("n".into(), "urn:n".into()), ("d".into(), "urn:d".into())]))
+    XPath::compile(
+        expr,
+        &BTreeMap::from([("n".into(), "urn:n".into()), ("d".into(), "urn:d".into())]),
+        &Default::default(),
+    )
 }
 
 fn html(source: &str) -> Document {
@@ -158,7 +162,7 @@ fn bad_xml_is_refused() {
         (&attributes("a"), "attributes"),
         (&attributes("xmlns:a"), "namespace declarations"),
     ] {
-        let error = Document::from_xml(source).unwrap_err().to_string();
+        let error = Document::from_xml(source).err().unwrap().to_string();
         assert!(error.contains(expected), "{source:.80}: {error}");
     }
 }

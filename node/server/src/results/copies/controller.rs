@@ -60,7 +60,7 @@ impl Copies {
             let _ = timeout(INTERVAL - MIN_INTERVAL, state.wake_controller.notified()).await;
             if !meta.watch().borrow().leads {
                 seen = Seen::default();
-                state.memory().problems.clear();
+                state.memory.lock().problems.clear();
             } else if let Err(error) = self.round(&meta, &mut seen).await {
                 tracing::debug!(error = format!("{error:#}"), "cannot check the copies of results");
             }
@@ -68,12 +68,12 @@ impl Copies {
     }
 
     pub(super) fn activate(&self, job: JobId) {
-        self.store.copying.memory().active.insert(job, Instant::now() + ACTIVITY);
+        self.store.copying.memory.lock().active.insert(job, Instant::now() + ACTIVITY);
     }
 
     /// For some seconds, has the copies on a draining node made elsewhere.
     pub(crate) fn begin_evacuation(&self, node: u64) {
-        self.store.copying.memory().leaving.insert(node, Instant::now() + EVACUATION);
+        self.store.copying.memory.lock().leaving.insert(node, Instant::now() + EVACUATION);
     }
 
     /// The queues of the groups that answer within `limit`, with their counters. A shard needs its job's group too.
@@ -103,7 +103,7 @@ impl Copies {
         let interval = FULL_INTERVAL.max(FULL_INTERVAL_PER_QUEUE * seen.counters.len() as u32);
         let is_full = seen.full_at.is_none_or(|at| at.elapsed() >= interval);
         let before = std::mem::take(&mut seen.counters);
-        state.memory().active.retain(|_, until| *until > Instant::now());
+        state.memory.lock().active.retain(|_, until| *until > Instant::now());
         let mut queues = Vec::new();
         for (queue, counters) in self.available(INTERVAL).await {
             if before.get(&queue.id) != Some(&counters)
@@ -112,7 +112,7 @@ impl Copies {
                 self.activate(queue.id);
             }
             seen.counters.insert(queue.id, counters);
-            if is_full || state.memory().active.contains_key(&queue.id) {
+            if is_full || state.memory.lock().active.contains_key(&queue.id) {
                 queues.push(queue);
             }
         }
@@ -126,7 +126,7 @@ impl Copies {
             part.version > 0 || part.view.best().sequence > 0 || is_rolled_back
         });
         if is_full {
-            let mut memory = state.memory();
+            let mut memory = state.memory.lock();
             memory.problems =
                 parts.iter().filter_map(|part| problem(&part.view, &members, &seen.sequences)).collect();
             seen.sequences =

@@ -20,7 +20,7 @@ mod survivors;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_netproto::wire::v1;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore},
     time::Instant,
@@ -90,20 +90,16 @@ impl Default for State {
 }
 
 impl State {
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock()
-    }
-
     /// Empty unless this node leads group 0.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
-        self.memory().problems.clone()
+        self.memory.lock().problems.clone()
     }
 
     /// Waits as long as the rate limit asks for `bytes`.
     async fn pace(&self, bytes: u64) {
         let now = Instant::now();
         let until = {
-            let next = &mut self.memory().paced_until;
+            let next = &mut self.memory.lock().paced_until;
             *next.insert(
                 next.unwrap_or(now).max(now) + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND),
             )

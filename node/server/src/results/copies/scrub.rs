@@ -56,7 +56,8 @@ impl Copies {
         let state = &self.store.copying;
         loop {
             let due = state
-                .memory()
+                .memory
+                .lock()
                 .local
                 .iter()
                 .find(|(_, it)| it.check.is_due())

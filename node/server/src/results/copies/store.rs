@@ -109,7 +109,7 @@ impl Store {
     pub(super) async fn local_parts(&self) -> io::Result<BTreeMap<Part, String>> {
         let dirs = self.directories().await?.into_iter().chain(self.copy_directories().await?);
         let mut parts: BTreeMap<Part, String> = dirs.map(|dir| (dir.part, dir.job.to_string())).collect();
-        let local = &mut self.copying.memory().local;
+        let local = &mut self.copying.memory.lock().local;
         let is_recent =
             |it: &Local| it.is_pulling || it.failed_at.is_some_and(|at| at.elapsed() < 10 * RETRY_DELAY);
         local.retain(|part, it| parts.contains_key(part) || is_recent(it));
@@ -119,7 +119,7 @@ impl Store {
 
     pub(super) fn with_local<T>(&self, id: &v1::PartId, change: impl FnOnce(&mut Local) -> T) -> T {
         let new = || Local { job: id.job.clone(), ..Local::default() };
-        change(self.copying.memory().local.entry(Part::of(id)).or_insert_with(new))
+        change(self.copying.memory.lock().local.entry(Part::of(id)).or_insert_with(new))
     }
 
     /// Blocks.

@@ -215,7 +215,7 @@ impl Copies {
 
     async fn members(&self, meta: &Group) -> Result<Members, Status> {
         let (nodes, mut placement) = read(meta, |state| Ok((state.nodes()?, state.placement()?))).await?;
-        let leaving = &mut self.store.copying.memory().leaving;
+        let leaving = &mut self.store.copying.memory.lock().leaving;
         leaving.retain(|_, until| *until > Instant::now());
         let mut members = Members::new();
         for info in nodes {

@@ -13,7 +13,7 @@ use std::{
 };
 
 use dolomedes_storage::Error;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::sink::Record;
 
@@ -120,7 +120,7 @@ impl Checksums {
     }
 
     fn commit(&self, change: impl FnOnce(&mut Writer) -> Result<()>) -> Result<()> {
-        let writer = &mut *self.lock();
+        let writer = &mut *self.0.lock();
         if std::mem::replace(&mut writer.has_failed, true) {
             return Err(SinkError::io(
                 "write",
@@ -138,10 +138,6 @@ impl Checksums {
         writer.has_failed = false;
         Ok(())
     }
-
-    fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.0.lock()
-    }
 }
 
 impl Sink for Checksums {
@@ -150,7 +146,7 @@ impl Sink for Checksums {
     }
 
     fn delivered_upto(&self) -> u64 {
-        self.lock().state.files.0
+        self.0.lock().state.files.0
     }
 
     /// A download that exists is not written again, so its checksums come from the response.
@@ -161,7 +157,7 @@ impl Sink for Checksums {
         let mut input = content.reader().map_err(failed)?;
         for at in (0..content.len().max(1)).step_by(BLOCK_BYTES) {
             let block = Block::of(&name, at, &read_block(&mut input, BLOCK_BYTES).map_err(failed)?);
-            self.lock().downloads.push(block);
+            self.0.lock().downloads.push(block);
         }
         Ok(())
     }

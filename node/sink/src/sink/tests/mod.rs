@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use dolomedes_machine::command::{Consumer, LeaseRef, MessageId, Outcome};
 use dolomedes_storage::spool::{Spool, SpoolOptions};
-use http::{HeaderMap, HeaderValue, Method, Version};
+use http::{HeaderMap, HeaderValue};
 use tempfile::TempDir;
 use url::Url;
 
@@ -133,14 +133,27 @@ fn exchange(url: &str, number: u64, status: u16, headers: &HeaderMap, body: &[u8
         took_ms: 12,
         remote_ip: Some([192, 0, 2, 1].into()),
         protocols: vec!["http/1.1".into()],
-        request_head: request_head(&Method::GET, &parsed, Version::HTTP_11, &HeaderMap::new()).into(),
-        response_head: response_head(Version::HTTP_11, status, None, headers).into(),
+        request_head: format!(
+            "GET {} HTTP/1.1\r\nhost: example.com\r\n\r\n",
+            &parsed[url::Position::BeforePath..url::Position::AfterQuery]
+        )
+        .into(),
+        response_head: response_head(status, headers),
         body: Bytes::copy_from_slice(body),
         truncated: None,
         decoded_digest: Some(crate::record::blake3_digest(body)),
         via: Some("http://www.example.com/".into()),
         depth: 2,
     }
+}
+
+fn response_head(status: u16, headers: &HeaderMap) -> Bytes {
+    let mut head = format!("HTTP/1.1 {status} Reason\r\n").into_bytes();
+    for (name, value) in headers {
+        let prefix = if name == "transfer-encoding" { "x-archive-orig-" } else { "" };
+        head.extend([format!("{prefix}{name}: ").as_bytes(), value.as_bytes(), b"\r\n"].concat());
+    }
+    [&head[..], b"\r\n"].concat().into()
 }
 
 fn append(spool: &mut Spool, numbers: impl IntoIterator<Item = u64>) {

@@ -72,7 +72,6 @@ fn odd_fetches() -> Vec<Envelope> {
     cases.push(cut);
     let mut two = exchange("https://example.com/two", 12, 200, &headers(html), b"over HTTP/2");
     two.protocols = vec!["h2".into(), "tls/1.3".into()];
-    two.response_head = response_head(Version::HTTP_2, 200, None, &headers(html)).into();
     two.remote_ip = Some("2001:db8::2".parse().unwrap());
     cases.push(two);
     let mut nothing = envelope(99, b"");

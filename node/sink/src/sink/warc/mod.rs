@@ -6,7 +6,6 @@
 mod cdxj;
 mod encoder;
 mod gzip;
-pub(super) mod head;
 mod post_key;
 mod record;
 mod seen;

@@ -90,12 +90,6 @@ impl State<'_> {
         Ok(self.record(&self.tables.single(Table::Placement))?.unwrap_or_default())
     }
 
-    /// A node that is not removed.
-    pub fn node(&self, node: NodeId) -> Result<Option<NodeInfo>> {
-        let found = self.record::<Node>(&self.tables.numbered(Table::Node, node))?;
-        Ok(found.map(|found| node_info(node, found)))
-    }
-
     /// The current or former number of the node with this UUID.
     pub fn node_by_uuid(&self, uuid: u128) -> Result<Option<NodeId>> {
         Ok(self.record::<NumberRow>(&self.tables.node_uuid(uuid))?.map(|NumberRow(node)| node))
@@ -106,12 +100,6 @@ impl State<'_> {
         self.list(self.tables.all(Table::Node), usize::MAX, |mut parts, value| {
             Ok(node_info(parts.u64()?, Node::decode(&value)?))
         })
-    }
-
-    /// Whether and when a node was removed.
-    pub fn removed_node(&self, node: NodeId) -> Result<Option<RemovedInfo>> {
-        let found = self.record::<RemovedNode>(&self.tables.numbered(Table::RemovedNode, node))?;
-        Ok(found.map(|RemovedNode { uuid, at }| RemovedInfo { node, uuid, at }))
     }
 
     /// The nodes that were removed, by number, at most `limit`.

@@ -16,7 +16,6 @@ use crate::{
 
 /// Where a message is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "the variants are the states of promise 2")]
 pub enum Place {
     /// `ahead`: the messages of its key that come first.

@@ -25,19 +25,18 @@ impl LinkCollector<'_> {
         let mut enclosures = Vec::new();
         let mut inline = 0;
         let mut invalid = 0;
-        let mut report =
-            sitemap::read_fetched(body, Some(url), charset, &SitemapLimits::default(), &mut |found| {
-                match found {
-                    // Each translation is listed once for every other.
-                    Found::Entry(entry)
-                        if !listed.insert(self.rules.fingerprint(&entry.loc)) && entry.lastmod.is_none() => {}
-                    Found::Entry(entry) if url.join(&entry.loc).is_err() => invalid += 1,
-                    Found::Entry(entry) => entries.push((entry.loc, entry.lastmod)),
-                    Found::Enclosure(address) if enclosures.len() < MAX_LINKS => enclosures.push(address),
-                    Found::Enclosure(_) => {}
-                    Found::Inline => inline += 1,
-                }
-            });
+        let mut report = sitemap::read(body, Some(url), charset, &SitemapLimits::default(), &mut |found| {
+            match found {
+                // Each translation is listed once for every other.
+                Found::Entry(entry)
+                    if !listed.insert(self.rules.fingerprint(&entry.loc)) && entry.lastmod.is_none() => {}
+                Found::Entry(entry) if url.join(&entry.loc).is_err() => invalid += 1,
+                Found::Entry(entry) => entries.push((entry.loc, entry.lastmod)),
+                Found::Enclosure(address) if enclosures.len() < MAX_LINKS => enclosures.push(address),
+                Found::Enclosure(_) => {}
+                Found::Inline => inline += 1,
+            }
+        });
         report.errors += invalid;
         let is_feed = matches!(report.format, SitemapFormat::Rss | SitemapFormat::Atom);
         let noun = if is_feed { "feed" } else { "sitemap" };
