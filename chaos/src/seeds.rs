@@ -186,7 +186,7 @@ impl Run {
         Ok(match kind {
             Kind::Crawl => {
                 let sim::SimResult { story: trace, coverage, faults, violation } =
-                    sim::run_with(seed, sim::Sabotage::None, faults);
+                    sim::run(seed, sim::Sabotage::None, faults);
                 Self { trace, violation, faults, covered: SimCoverage::Crawl(coverage) }
             }
             Kind::Results => {
@@ -203,7 +203,7 @@ impl Run {
                     _ => Layout::OneGroup,
                 };
                 let cluster::SimResult { story: trace, coverage, faults, violation } =
-                    cluster::run_layout(layout, seed, cluster::Sabotage::None, faults)?;
+                    cluster::run(layout, seed, cluster::Sabotage::None, faults)?;
                 Self { trace, violation, faults, covered: SimCoverage::Cluster(coverage) }
             }
         })

@@ -66,7 +66,7 @@ const JOBS_COVERAGE: [&str; 9] = [
 
 #[allow(clippy::unwrap_used, reason = "it is the body of tests")]
 fn check_seed(layout: Layout, seed: u64) -> cluster::SimResult {
-    let ended = cluster::run_layout(layout, seed, Sabotage::None, &Faults::default()).unwrap();
+    let ended = cluster::run(layout, seed, Sabotage::None, &Faults::default()).unwrap();
     let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
     assert_eq!(ended.violation, None, "seed {seed} of {layout:?}:\n{tail}");
     ended
@@ -169,7 +169,8 @@ fn regression_seeds_pass() {
 #[test]
 fn a_seed_determines_the_trace() {
     for seed in [4, 30, 18, 21, 22, 40, 95, 100] {
-        let [one, other] = [(); 2].map(|()| cluster::run(seed, Sabotage::None).unwrap());
+        let [one, other] = [(); 2]
+            .map(|()| cluster::run(Layout::OneGroup, seed, Sabotage::None, &Faults::default()).unwrap());
         assert_eq!(one.story, other.story);
         assert_eq!(one.coverage, other.coverage);
     }
@@ -190,7 +191,9 @@ fn planted_bugs_are_caught() {
         (Sabotage::LeasesBelieved, &["4"]),
         (Sabotage::NothingRecalled, &["6"]),
     ] {
-        let caught = (1..=300).find_map(|seed| cluster::run(seed, sabotage).unwrap().violation);
+        let caught = (1..=300).find_map(|seed| {
+            cluster::run(Layout::OneGroup, seed, sabotage, &Faults::default()).unwrap().violation
+        });
         let caught = caught.unwrap_or_else(|| panic!("{sabotage:?} was not caught"));
         let number = caught.promise.split(':').next().unwrap();
         assert!(promises.contains(&number), "{sabotage:?} was caught as {caught:?}");
@@ -199,7 +202,8 @@ fn planted_bugs_are_caught() {
 
 #[test]
 fn fewer_faults_break_the_same_promise() {
-    let run = |seed, faults: &Faults| cluster::run_with(seed, Sabotage::NumberReused, faults).unwrap();
+    let run =
+        |seed, faults: &Faults| cluster::run(Layout::OneGroup, seed, Sabotage::NumberReused, faults).unwrap();
     let all = Faults::default();
     let (seed, broken) =
         (1..).map(|seed| (seed, run(seed, &all))).find(|(_, ended)| ended.violation.is_some()).unwrap();

@@ -9,7 +9,7 @@ const SEEDS: u64 = 40;
 fn the_promises_are_kept() {
     let mut coverage = Coverage::default();
     for seed in 1..=SEEDS {
-        let ended = sim::run(seed, Sabotage::None);
+        let ended = sim::run(seed, Sabotage::None, &Default::default());
         let tail = ended.story[ended.story.len().saturating_sub(30)..].join("\n");
         assert_eq!(ended.violation, None, "seed {seed}:\n{tail}");
         coverage.add(&ended.coverage);
@@ -38,14 +38,17 @@ fn regression_seeds_pass() {
     let lines = include_str!("../seeds.txt").lines().filter_map(|line| line.strip_prefix("crawl "));
     for line in lines {
         let seed = line.split(' ').next().unwrap().parse().unwrap();
-        assert_eq!(sim::run(seed, Sabotage::None).violation, None, "{line}");
+        assert_eq!(sim::run(seed, Sabotage::None, &Default::default()).violation, None, "{line}");
     }
 }
 
 #[test]
 fn a_seed_determines_the_trace() {
     for seed in [3, 17, 29] {
-        let (one, other) = (sim::run(seed, Sabotage::None), sim::run(seed, Sabotage::None));
+        let (one, other) = (
+            sim::run(seed, Sabotage::None, &Default::default()),
+            sim::run(seed, Sabotage::None, &Default::default()),
+        );
         assert_eq!(one.story, other.story);
         assert_eq!(one.coverage, other.coverage);
     }
@@ -62,7 +65,7 @@ fn planted_bugs_are_caught() {
         (Sabotage::HoldNotReplicated, &["4"]),
         (Sabotage::DelayFromBeginning, &["4"]),
     ] {
-        let caught = (1..=200).find_map(|seed| sim::run(seed, sabotage).violation);
+        let caught = (1..=200).find_map(|seed| sim::run(seed, sabotage, &Default::default()).violation);
         let caught = caught.unwrap_or_else(|| panic!("{sabotage:?} was not caught"));
         let number = caught.promise.split(':').next().unwrap();
         assert!(promises.contains(&number), "{sabotage:?} was caught as {caught:?}");

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use tempfile::TempDir;
 
-use crate::group_harness::{GROUP, count, counted, open, version};
+use crate::group_harness::{GROUP, count, counted, open, start, version};
 
 /// Small, so that snapshots and purges happen while it crashes.
 fn options() -> GroupOptions {
@@ -78,7 +78,7 @@ async fn live(lives: Vec<Incarnation>) {
         let mut replies = Vec::new();
         for counter in &life.counts {
             *known.submitted.entry(*counter).or_default() += 1;
-            replies.push(group.try_submit(count(counter.to_string(), 300)).unwrap());
+            replies.push(start(&group, count(counter.to_string(), 300)));
         }
         replies.truncate(life.awaited.index(replies.len() + 1));
         for (counter, reply) in life.counts.iter().zip(join_all(replies).await) {
@@ -124,7 +124,7 @@ async fn every_crash_image_holds_what_was_acknowledged() {
     for expected in 1..=20 {
         assert_eq!(version(group.submit(count("n", 100)).await.unwrap()), expected);
     }
-    let on_their_way: Vec<_> = (0..10).map(|_| group.try_submit(count("n", 100)).unwrap()).collect();
+    let on_their_way: Vec<_> = (0..10).map(|_| start(&group, count("n", 100))).collect();
     let images: Vec<_> = engine.crash_images().collect();
     drop(on_their_way);
     for image in images {

@@ -19,8 +19,19 @@ use dolomedes_storage::{
     log::LogSync,
     memory::MemoryEngine,
 };
+use futures_util::FutureExt as _;
 
 pub(crate) const GROUP: u32 = 7;
+
+/// Submits `command` now, if the queue has room. The future gives its reply.
+pub(crate) fn start(
+    group: &Group,
+    command: Command,
+) -> impl Future<Output = Result<Reply, SubmitError>> + use<> {
+    let group = group.clone();
+    let mut reply = tokio::task::unconstrained(async move { group.submit(command).await }).boxed();
+    (&mut reply).now_or_never().map_or(reply, |early| std::future::ready(early).boxed())
+}
 
 /// A clock that ticks with every entry.
 pub(crate) fn clock() -> Clock {

@@ -11,7 +11,7 @@ use dolomedes_storage::memory::{Fault, MemoryEngine};
 use futures_util::future::join_all;
 use tempfile::TempDir;
 
-use crate::group_harness::{GROUP, SlowDisk, count, counted, eventually, open, try_count, version};
+use crate::group_harness::{GROUP, SlowDisk, count, counted, eventually, open, start, try_count, version};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_order_of_the_log_is_the_order_of_submission() {
@@ -30,9 +30,9 @@ async fn a_slow_disk_batches_commands_into_few_entries() {
     let group = open(disk.clone(), dir.path(), options).await;
     let before = group.metrics().last.unwrap();
     disk.hold(true);
-    let first = group.try_submit(count("n", 10)).unwrap();
+    let first = start(&group, count("n", 10));
     eventually("the first command is in flight", || group.metrics().last > Some(before)).await;
-    let others: Vec<_> = (0..300).map(|_| group.try_submit(count("n", 10)).unwrap()).collect();
+    let others: Vec<_> = (0..300).map(|_| start(&group, count("n", 10))).collect();
     disk.hold(false);
     assert_eq!(version(first.await.unwrap()), 1);
     let versions: Vec<u64> =
@@ -47,7 +47,7 @@ async fn metrics_are_readable_while_the_disk_is_stalled() {
     let (dir, disk) = (TempDir::new().unwrap(), SlowDisk::new());
     let group = open(disk.clone(), dir.path(), GroupOptions::default()).await;
     disk.hang();
-    let put = group.try_submit(count("n", 10)).unwrap();
+    let put = start(&group, count("n", 10));
     // Outside the runtime, because the disk blocks one of its threads.
     let (asked, hung) = (group.clone(), disk.clone());
     let asking = std::thread::spawn(move || {
@@ -74,25 +74,12 @@ async fn commands_beyond_the_limits_are_refused() {
     std::assert_matches!(refused, SubmitError::TooLarge { bytes } if bytes > MAX_COMMAND_BYTES);
 
     disk.hold(true);
-    let mut taken = Vec::new();
-    let refused = loop {
-        match group.try_submit(count("n", 1 << 20)) {
-            Ok(reply) => taken.push(reply),
-            Err(error) => break error,
-        }
-        assert!(taken.len() <= 16, "the queue has no bound");
-    };
-    assert_eq!(refused, SubmitError::Overloaded);
-    assert!(group.metrics().queued_bytes > 14 << 20);
-    // A blocking submission succeeds once the queue has room.
-    let waiting = tokio::spawn({
-        let group = group.clone();
-        async move { group.submit(count("n", 1 << 20)).await }
-    });
+    let taken: Vec<_> = (0..20).map(|_| start(&group, count("n", 1 << 20))).collect();
+    assert!((14 << 20..=16 << 20).contains(&group.metrics().queued_bytes));
+    // The others succeed once the queue has room.
     disk.hold(false);
-    let last = taken.len() as u64 + 1;
-    assert!(join_all(taken).await.into_iter().all(|reply| reply.is_ok()));
-    assert_eq!(version(waiting.await.unwrap().unwrap()), last);
+    let versions = join_all(taken).await.into_iter().map(|reply| version(reply.unwrap()));
+    assert!(versions.eq(1..=20));
     assert_eq!(group.metrics().queued_bytes, 0);
 }
 
@@ -100,7 +87,7 @@ async fn commands_beyond_the_limits_are_refused() {
 async fn a_shutdown_completes_accepted_commands_and_rejects_new_ones() {
     let (dir, engine) = (TempDir::new().unwrap(), MemoryEngine::new());
     let group = open(Arc::new(engine.clone()), dir.path(), GroupOptions::default()).await;
-    let taken: Vec<_> = (0..100).map(|_| group.try_submit(count("n", 10)).unwrap()).collect();
+    let taken: Vec<_> = (0..100).map(|_| start(&group, count("n", 10))).collect();
     group.shutdown().await.unwrap();
     assert!(join_all(taken).await.into_iter().all(|reply| reply.is_ok()));
     assert_eq!(try_count(&group, "n").await, Err(SubmitError::Closed));
@@ -156,7 +143,7 @@ async fn commands_wait_until_the_write_barrier_is_lifted() {
     let group = open(disk.clone(), dir.path(), GroupOptions::default()).await;
     let before = group.metrics().last;
     disk.hold(true);
-    let first = group.try_submit(count("n", 10)).unwrap();
+    let first = start(&group, count("n", 10));
     eventually("the first command is in flight", || group.metrics().last > before).await;
     let holding = tokio::spawn({
         let group = group.clone();
@@ -165,7 +152,7 @@ async fn commands_wait_until_the_write_barrier_is_lifted() {
     disk.hold(false);
     let hold = holding.await.unwrap().unwrap();
     assert_eq!(version(first.await.unwrap()), 1);
-    let waiting: Vec<_> = (0..50).map(|_| group.try_submit(count("n", 10)).unwrap()).collect();
+    let waiting: Vec<_> = (0..50).map(|_| start(&group, count("n", 10))).collect();
     group.linearizable().await.unwrap();
     let held = group.view(|reader, generation| State::new(reader, GROUP, generation).checkpoint("n"));
     assert_eq!(held.unwrap().unwrap().version, 1);

@@ -239,14 +239,14 @@ impl MemoryEngine {
 
     /// An empty store that simulates another process. The two stores can open each other's checkpoints.
     pub fn neighbour(&self) -> Self {
-        let store = Store { checkpoints: self.lock().checkpoints.clone(), ..Store::default() };
+        let store = Store { checkpoints: self.store.lock().checkpoints.clone(), ..Store::default() };
         Self { store: Arc::new(Mutex::new(store)) }
     }
 
     /// Simulates a crash and returns the recovered store. `keep` receives the number of unsynced writes, and returns how
     /// many of the oldest survive. Handles to the old store fail from then on.
     pub fn crash(&self, keep: impl FnOnce(usize) -> usize) -> Self {
-        let mut store = self.lock();
+        let mut store = self.store.lock();
         let next = store.image(keep(store.unsynced.len()));
         *store = Store { failed: Some(crashed()), ..Store::default() };
         Self { store: Arc::new(Mutex::new(next)) }
@@ -255,27 +255,23 @@ impl MemoryEngine {
     /// All stores that a crash at this moment can leave, from losing every unsynced write to losing none. Each is
     /// independent of this store, which stays usable.
     pub fn crash_images(&self) -> impl Iterator<Item = Self> + use<'_> {
-        (0..=self.lock().unsynced.len())
-            .map(|keep| Self { store: Arc::new(Mutex::new(self.lock().image(keep))) })
+        (0..=self.store.lock().unsynced.len())
+            .map(|keep| Self { store: Arc::new(Mutex::new(self.store.lock().image(keep))) })
     }
 
     /// How many writes a crash could lose.
     pub fn unsynced(&self) -> usize {
-        self.lock().unsynced.len()
+        self.store.lock().unsynced.len()
     }
 
     /// Schedules a fault. Faults count down independently, and a crash clears them.
     pub fn inject(&self, fault: Fault) {
-        self.lock().faults.push(fault);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Store> {
-        self.store.lock()
+        self.store.lock().faults.push(fault);
     }
 
     /// The store, unless an earlier write or sync failed.
     fn usable(&self) -> Result<MutexGuard<'_, Store>> {
-        let store = self.lock();
+        let store = self.store.lock();
         match &store.failed {
             Some(error) => Err(error.clone()),
             None => Ok(store),
@@ -283,17 +279,17 @@ impl MemoryEngine {
     }
 
     fn rows(&self) -> Rows {
-        self.lock().written.clone()
+        self.store.lock().written.clone()
     }
 }
 
 impl Reader for MemoryEngine {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.lock().written.get(family, key)
+        self.store.lock().written.get(family, key)
     }
 
     fn get_many(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>> {
-        self.lock().written.get_many(family, keys)
+        self.store.lock().written.get_many(family, keys)
     }
 
     // Visitors may use the engine themselves, so scans do not hold the lock.
@@ -340,7 +336,7 @@ impl Engine for MemoryEngine {
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Box<dyn Reader>> {
-        match self.lock().checkpoints.lock().get(dir).filter(|_| dir.is_dir()) {
+        match self.store.lock().checkpoints.lock().get(dir).filter(|_| dir.is_dir()) {
             Some(rows) => Ok(Box::new(rows.clone())),
             None => Err(Error::corrupt(format!("`{}`", dir.display()), "there is no checkpoint")),
         }

@@ -1,4 +1,4 @@
-"""Prints node/rules/src/convert/cldr.tsv from the Unicode CLDR data in Babel: cldr_table.py.
+"""Prints node/page/src/convert/cldr.tsv from the Unicode CLDR data in Babel: cldr_table.py.
 
 Each line has a language, a topic, and entries `KEY=VALUE` separated by `|`.
 """

@@ -149,39 +149,13 @@ impl fmt::Display for Coverage {
 }
 
 /// The result of a simulation.
-#[derive(Debug)]
-pub struct SimResult {
-    /// The trace, one line per event.
-    pub story: Vec<String>,
-    /// What it covered.
-    pub coverage: Coverage,
-    /// The number of faults that [`run_with`] can select from.
-    pub faults: u32,
-    /// The promise that was broken, if one was.
-    pub violation: Option<Violation>,
-}
+pub type SimResult = crate::sim::SimResult<Coverage>;
 
-/// Runs the simulation of `seed`.
+/// Runs the simulation of `seed` with the selected faults.
 ///
 /// # Errors
 /// If the temporary directory for snapshots cannot be created.
-pub fn run(seed: u64, sabotage: Sabotage) -> io::Result<SimResult> {
-    run_with(seed, sabotage, &Faults::default())
-}
-
-/// Like [`run`], but injects only the selected faults.
-///
-/// # Errors
-/// Those of [`run`].
-pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<SimResult> {
-    run_layout(Layout::OneGroup, seed, sabotage, faults)
-}
-
-/// Like [`run_with`], for any layout.
-///
-/// # Errors
-/// Those of [`run`].
-pub fn run_layout(layout: Layout, seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<SimResult> {
+pub fn run(layout: Layout, seed: u64, sabotage: Sabotage, faults: &Faults) -> io::Result<SimResult> {
     run_world(layout, seed, (sabotage, None), faults)
 }
 

@@ -91,24 +91,19 @@ impl fmt::Display for Coverage {
 
 /// The result of a simulation.
 #[derive(Debug)]
-pub struct SimResult {
+pub struct SimResult<C = Coverage> {
     /// The trace, one line per event.
     pub story: Vec<String>,
     /// What it covered.
-    pub coverage: Coverage,
-    /// How many power cuts were planned, for [`run_with`].
+    pub coverage: C,
+    /// The number of faults that a run can select from.
     pub faults: u32,
     /// The promise that was broken, if one was.
     pub violation: Option<Violation>,
 }
 
-/// Runs the simulation of `seed`.
-pub fn run(seed: u64, sabotage: Sabotage) -> SimResult {
-    run_with(seed, sabotage, &Faults::default())
-}
-
-/// Like [`run`], but injects only the selected power cuts.
-pub fn run_with(seed: u64, sabotage: Sabotage, faults: &Faults) -> SimResult {
+/// Runs the simulation of `seed` with the selected power cuts.
+pub fn run(seed: u64, sabotage: Sabotage, faults: &Faults) -> SimResult {
     let mut world = World::new(seed, sabotage);
     let planned = std::mem::take(&mut world.plan.cuts);
     let count = planned.len() as u32;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout},
@@ -66,19 +66,15 @@ impl Net {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let changed = change(&mut self.lock());
+        let changed = change(&mut self.state.lock());
         self.changes.send_modify(|count| *count += 1);
         changed
     }
 
     /// Connects `node`, whose requests go to `handler`.
     pub fn join(&self, node: u64, handler: Arc<dyn Handler>) {
-        self.lock().joined_at.insert(node, Instant::now());
+        self.state.lock().joined_at.insert(node, Instant::now());
         self.change(|state| state.nodes.insert(node, handler));
     }
 
@@ -115,23 +111,23 @@ impl Net {
 
     /// Sets the one-way latency.
     pub fn delay(&self, delay: Duration) {
-        self.lock().delay = delay;
+        self.state.lock().delay = delay;
     }
 
     /// Gives a node a link of its own, in addition to that latency. Its rate applies to each call and stream.
     pub fn set_uplink(&self, node: u64, uplink: Uplink) {
-        self.lock().uplinks.insert(node, uplink);
+        self.state.lock().uplinks.insert(node, uplink);
     }
 
     fn uplink(&self, node: u64) -> Uplink {
-        self.lock().uplinks.get(&node).copied().unwrap_or_default()
+        self.state.lock().uplinks.get(&node).copied().unwrap_or_default()
     }
 
     /// When a message has crossed the uplinks of both ends.
     fn arrival(&self, ends: [u64; 2], free_at: &mut [Instant; 2], bytes: usize) -> Instant {
         let mut at = Instant::now();
         for (node, free_at) in ends.into_iter().zip(free_at) {
-            if let Some(uplink) = self.lock().uplinks.get(&node) {
+            if let Some(uplink) = self.state.lock().uplinks.get(&node) {
                 let chance = self.dice.lock().f64();
                 at = uplink.arrival(free_at, at, bytes, chance);
             }
@@ -141,7 +137,7 @@ impl Net {
 
     /// Delays the frames of a stream by the uplinks, several at a time.
     fn through_uplinks(&self, ends: [u64; 2], mut sent: mpsc::Receiver<Bytes>) -> mpsc::Receiver<Bytes> {
-        if self.lock().uplinks.is_empty() {
+        if self.state.lock().uplinks.is_empty() {
             return sent;
         }
         let (depart, mut in_flight) = mpsc::channel(STREAM_DEPTH);
@@ -167,27 +163,27 @@ impl Net {
 
     /// Sets the loss rate of requests and of responses, per thousand.
     pub fn lose(&self, of_a_thousand: u32) {
-        self.lock().lost = of_a_thousand;
+        self.state.lock().lost = of_a_thousand;
     }
 
     /// Limits the number of further calls on the snapshot lane.
     pub fn allow_snapshot_calls(&self, calls: Option<usize>) {
-        self.lock().snapshot_calls = calls;
+        self.state.lock().snapshot_calls = calls;
     }
 
     /// Bytes sent on the snapshot lane.
     pub fn snapshot_bytes(&self) -> usize {
-        self.lock().snapshot_bytes
+        self.state.lock().snapshot_bytes
     }
 
     /// The number of unary calls so far.
     pub fn calls(&self) -> usize {
-        self.lock().calls
+        self.state.lock().calls
     }
 
     /// The number of attempts to open a stream.
     pub fn openings(&self) -> usize {
-        self.lock().openings
+        self.state.lock().openings
     }
 
     /// Simulates a message that bypasses the handlers. Waits for the latency and returns whether it arrived.
@@ -196,33 +192,33 @@ impl Net {
     }
 
     async fn send(&self, from: u64, to: u64, bytes: usize) -> bool {
-        let delay = self.lock().delay;
+        let delay = self.state.lock().delay;
         sleep_until(self.arrival([from, to], &mut [Instant::now(); 2], bytes) + delay).await;
         self.passes(from, to)
     }
 
     /// The network as `node` sees it, until it leaves.
     pub fn transport(&self, node: u64) -> Arc<dyn Transport> {
-        let incarnation = self.lock().incarnations.get(&node).copied().unwrap_or_default();
+        let incarnation = self.state.lock().incarnations.get(&node).copied().unwrap_or_default();
         Arc::new(NodeTransport { net: self.clone(), node, incarnation })
     }
 
     fn passes(&self, from: u64, to: u64) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         let lost = state.lost > 0 && self.dice.lock().u32(0..1000) < state.lost;
         !lost && !state.cut.contains(&(from, to))
     }
 
     fn there(&self, from: u64, node: u64) -> Result<Arc<dyn Handler>, PeerError> {
         if self.uplink(node).only_dials_out {
-            let state = self.lock();
+            let state = self.state.lock();
             let is_new = state.joined_at.get(&node).is_none_or(|at| at.elapsed() < TUNNEL_SETUP);
             if is_new || state.cut.contains(&(node, from)) {
                 return Err(PeerError::Unreachable { node, detail: "it has opened no tunnel".to_owned() });
             }
         }
         let unreachable = || PeerError::Unreachable { node, detail: "connection refused".to_owned() };
-        self.lock().nodes.get(&node).cloned().ok_or_else(unreachable)
+        self.state.lock().nodes.get(&node).cloned().ok_or_else(unreachable)
     }
 
     /// Relays frames in one direction until a partition, a disconnect or a close.
@@ -231,20 +227,20 @@ impl Net {
         let mut changes = self.changes.subscribe();
         let incarnations =
             |state: &State| [from, to].map(|node| state.incarnations.get(&node).copied().unwrap_or_default());
-        let begun = incarnations(&self.lock());
+        let begun = incarnations(&self.state.lock());
         loop {
             let delay = {
-                let state = self.lock();
+                let state = self.state.lock();
                 if incarnations(&state) != begun {
                     return;
                 }
                 state.delay
             };
-            let broken = self.lock().cut.contains(&(from, to));
+            let broken = self.state.lock().cut.contains(&(from, to));
             if broken {
                 // Like a half-open connection: silent until the partition heals or it times out, then closed.
                 let changed = timeout(IDLE_TIMEOUT, changes.changed()).await;
-                if !matches!(changed, Ok(Ok(()))) || !self.lock().cut.contains(&(from, to)) {
+                if !matches!(changed, Ok(Ok(()))) || !self.state.lock().cut.contains(&(from, to)) {
                     let lost = PeerError::Lost { node: to, detail: "the network is partitioned".to_owned() };
                     let _ = out.send(Err(lost)).await;
                     return;
@@ -256,7 +252,7 @@ impl Net {
                 frame = sent.recv() => {
                     let Some(frame) = frame else { return };
                     sleep(delay).await;
-                    if !self.lock().cut.contains(&(from, to)) && out.send(Ok(frame)).await.is_err() {
+                    if !self.state.lock().cut.contains(&(from, to)) && out.send(Ok(frame)).await.is_err() {
                         return;
                     }
                 }
@@ -281,7 +277,7 @@ struct NodeTransport {
 impl NodeTransport {
     /// Checks that this incarnation of the node is still connected.
     fn check_connected(&self) -> Result<(), PeerError> {
-        let state = self.net.lock();
+        let state = self.net.state.lock();
         if state.incarnations.get(&self.node).copied().unwrap_or_default() == self.incarnation
             && state.nodes.contains_key(&self.node)
         {
@@ -310,11 +306,11 @@ impl Transport for NodeTransport {
         Box::pin(async move {
             let lost = || PeerError::Lost { node: to, detail: "no answer in time".to_owned() };
             let exchange = async {
-                net.lock().calls += 1;
+                net.state.lock().calls += 1;
                 let handler = net.there(node, to)?;
                 side.check_connected()?;
                 if lane == Lane::Snapshot {
-                    let mut state = net.lock();
+                    let mut state = net.state.lock();
                     match &mut state.snapshot_calls {
                         Some(0) => return Err(lost()),
                         Some(left) => *left -= 1,
@@ -338,13 +334,13 @@ impl Transport for NodeTransport {
     }
 
     fn round_trip(&self, node: NodeNumber) -> Duration {
-        let delay = self.net.lock().delay;
+        let delay = self.net.state.lock().delay;
         2 * (delay + self.net.uplink(self.node).delay + self.net.uplink(node).delay)
     }
 
     fn is_gone(&self, node: NodeNumber) -> Pending<bool> {
         let gone = !self.net.uplink(node).only_dials_out
-            && !self.net.lock().nodes.contains_key(&node)
+            && !self.net.state.lock().nodes.contains_key(&node)
             && self.net.passes(self.node, node);
         Box::pin(async move { gone })
     }
@@ -352,10 +348,10 @@ impl Transport for NodeTransport {
     fn open(&self, to: NodeNumber, opening: Bytes) -> Pending<Result<PeerStream, PeerError>> {
         let (side, net, node) = (self.clone(), self.net.clone(), self.node);
         Box::pin(async move {
-            net.lock().openings += 1;
+            net.state.lock().openings += 1;
             let handler = net.there(node, to)?;
             side.check_connected()?;
-            if net.lock().cut.contains(&(node, to)) || net.lock().cut.contains(&(to, node)) {
+            if net.state.lock().cut.contains(&(node, to)) || net.state.lock().cut.contains(&(to, node)) {
                 std::future::pending::<()>().await;
             }
             let pipe = || mpsc::channel::<Bytes>(STREAM_DEPTH);

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 use tokio::{
@@ -68,12 +68,6 @@ type Answer = Result<Box<RawValue>, Error>;
 /// The calls that wait for an answer; `None` once the pipe is closed.
 struct Waiting(Mutex<Option<HashMap<u64, oneshot::Sender<Answer>>>>);
 
-impl Waiting {
-    fn lock(&self) -> MutexGuard<'_, Option<HashMap<u64, oneshot::Sender<Answer>>>> {
-        self.0.lock()
-    }
-}
-
 /// Sends commands. It has no deadlines of its own, and answers are held up while nobody takes the events.
 pub(crate) struct Pipe {
     outgoing: mpsc::Sender<Vec<u8>>,
@@ -100,7 +94,7 @@ impl Pipe {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.waiting.lock().is_none()
+        self.waiting.0.lock().is_none()
     }
 
     /// Sends a command to a session, or to the browser, and returns its result.
@@ -111,7 +105,7 @@ impl Pipe {
         params: impl Serialize,
     ) -> Result<T, Error> {
         let (id, (sender, answer)) = (self.next_id.fetch_add(1, Relaxed), oneshot::channel());
-        self.waiting.lock().as_mut().ok_or(Error::Crashed)?.insert(id, sender);
+        self.waiting.0.lock().as_mut().ok_or(Error::Crashed)?.insert(id, sender);
         self.write(id, session, method, params).await?;
         let result = answer.await.map_err(|_| Error::Crashed)??;
         serde_json::from_str(result.get()).map_err(|error| Error::Command(format!("{method}: {error}")))
@@ -189,13 +183,13 @@ async fn read(input: impl AsyncRead + Unpin, waiting: Arc<Waiting>, events: mpsc
             if events.send(event).await.is_err() {
                 break;
             }
-        } else if let Some(caller) = message.id.and_then(|id| waiting.lock().as_mut()?.remove(&id)) {
+        } else if let Some(caller) = message.id.and_then(|id| waiting.0.lock().as_mut()?.remove(&id)) {
             let refusal = || Error::Command(message.error.map_or_default(|it| it.message));
             // The caller may have missed its deadline.
             let _ = caller.send(message.result.map(RawValue::to_owned).ok_or_else(refusal));
         }
     }
-    waiting.lock().take();
+    waiting.0.lock().take();
 }
 
 #[cfg(test)]

@@ -17,12 +17,7 @@ const MAX_FILE: u64 = 1 << 20;
 /// Flags that are not allowed in a file.
 const FLAGS_ONLY: [&str; 7] = ["config", "fresh", "refresh", "retry-failed", "json", "quiet", "hosts"];
 
-/// The options in the TOML file `path`.
-pub fn read(path: &Path) -> anyhow::Result<CrawlOptions> {
-    Ok(load(path)?.0)
-}
-
-/// As [`read`], with the document for locating later errors.
+/// The options in the TOML file `path`, and the document for locating later errors.
 pub fn load(path: &Path) -> anyhow::Result<(CrawlOptions, Document)> {
     let place = path.display();
     let text =

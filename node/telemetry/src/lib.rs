@@ -18,7 +18,6 @@ use std::{
 
 use opentelemetry::{Key, KeyValue};
 use opentelemetry_sdk::{Resource, logs::SdkLoggerProvider};
-use parking_lot::{Mutex, MutexGuard};
 
 pub use self::{
     logs::{LogFormat, announce, logs_json},
@@ -120,8 +119,4 @@ fn resource() -> (Resource, String) {
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
         .build();
     (resource, instance)
-}
-
-fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

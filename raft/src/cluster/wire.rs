@@ -96,15 +96,13 @@ pub(super) fn encode_request(ask: &NodeRequest) -> Bytes {
     let mut to = Encoder::versioned(TAG);
     to.u8(VERSION);
     match ask {
-        NodeRequest::Heartbeat { address, version, life, offers } => {
-            let has_offers = !offers.list.is_empty();
-            to.u8(if has_offers { 10 } else { 1 })
-                .str(address)
-                .str(version)
-                .uint(life.starts)
-                .uint(life.mark);
-            if has_offers { to.bytes(&offers.encode_to_vec()) } else { &mut to }
-        }
+        NodeRequest::Heartbeat { address, version, life, offers } => to
+            .u8(10)
+            .str(address)
+            .str(version)
+            .uint(life.starts)
+            .uint(life.mark)
+            .bytes(&offers.encode_to_vec()),
         NodeRequest::GroupStates => to.u8(2),
         NodeRequest::Execute(step) => {
             to.u8(3);

@@ -349,18 +349,6 @@ impl Group {
         }
     }
 
-    /// Like [`submit`](Self::submit), but fails if the queue is full. The command is queued on return, and the future
-    /// yields its reply.
-    ///
-    /// # Errors
-    /// [`SubmitError::Overloaded`] if there is no room, or another submission is in flight.
-    pub fn try_submit(
-        &self,
-        command: Command,
-    ) -> Result<impl Future<Output = Result<Reply, SubmitError>> + use<>, SubmitError> {
-        self.inner.queue.try_submit(command)
-    }
-
     /// Waits until everything committed before the call is readable locally (ReadIndex, section 6.4 of the Raft
     /// thesis).
     ///

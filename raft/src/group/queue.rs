@@ -66,7 +66,7 @@ pub enum SubmitError {
     /// The group was closed, failed or lost its leader while the command was in flight: it may be applied or not.
     #[error("the outcome is unknown: the group stopped while the command was in flight")]
     Unknown,
-    /// The queue is full; the command was not accepted.
+    /// The group is too busy; the request was not accepted.
     #[error("the group's queue is full; try again later")]
     Overloaded,
     /// The command has too many bytes; it was not accepted.
@@ -175,38 +175,6 @@ impl Queue {
             answers.push(receiver.await.unwrap_or(Err(SubmitError::Unknown)));
         }
         Ok(answers)
-    }
-
-    /// Submits `command` at once, or not at all; the future that is returned gives the reply.
-    pub(super) fn try_submit(
-        &self,
-        command: Command,
-    ) -> Result<impl Future<Output = Answer> + use<>, SubmitError> {
-        let bytes = checked_weight(&command)?;
-        let wakes = !is_small_put(&command, bytes);
-        let receiver = {
-            let _turn = self.gate.try_lock().map_err(|_| SubmitError::Overloaded)?;
-            let room = self.room.clone().try_acquire_many_owned(bytes as u32);
-            let _room = room.map_err(|_| SubmitError::Overloaded)?;
-            let (reply, receiver) = oneshot::channel();
-            let queued = Queued {
-                command: Prepared::Ready(command),
-                bytes,
-                reply,
-                _room,
-                is_followed: false,
-                can_wait: false,
-            };
-            self.sender.try_send(queued).map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => SubmitError::Overloaded,
-                mpsc::error::TrySendError::Closed(_) => SubmitError::Closed,
-            })?;
-            receiver
-        };
-        if wakes {
-            self.wake.notify_one();
-        }
-        Ok(async { receiver.await.unwrap_or(Err(SubmitError::Unknown)) })
     }
 
     /// Open while entries may be proposed; see [`super::barrier`].

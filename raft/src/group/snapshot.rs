@@ -18,7 +18,7 @@ use dolomedes_storage::{
     engine::{Engine, Family, Reader},
     file::{replace_via, sync_dir},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{
     discard::is_discarded,
@@ -152,12 +152,12 @@ impl Snapshots {
 
     /// The newest snapshot.
     pub fn current(&self) -> Option<Snapshot> {
-        self.lock().as_ref().map(described)
+        self.current.lock().as_ref().map(described)
     }
 
     /// Whether the newest snapshot has rows that an installation has since replaced with `generation`.
     pub(super) fn predates(&self, generation: u64) -> bool {
-        self.lock().as_ref().is_some_and(|current| current.position.generation < generation)
+        self.current.lock().as_ref().is_some_and(|current| current.position.generation < generation)
     }
 
     /// Whether [`MAX_KEPT`] allows another one.
@@ -177,7 +177,10 @@ impl Snapshots {
         if is_discarded(engine, self.group, position.generation)? {
             // It is never sent, so it needs no files. A checkpoint would pin those of the other groups.
             engine.sync()?;
-            return Ok(publish(&mut self.lock(), Current { position, data: handle(dir, &self.alive) }));
+            return Ok(publish(
+                &mut self.current.lock(),
+                Current { position, data: handle(dir, &self.alive) },
+            ));
         }
         fs::create_dir(&dir).map_err(|error| Error::io("create directory", &dir, error))?;
         let data = handle(dir.clone(), &self.alive);
@@ -190,17 +193,13 @@ impl Snapshots {
         write_meta(&dir, self.group, &position)?;
         sync_dir(&self.root)?;
 
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         if let Some(newer) = current.as_ref().filter(|newer| newer.position.applied >= position.applied)
             && !newer.data.guard.unreadable.load(Ordering::Acquire)
         {
             return Ok(described(newer));
         }
         Ok(publish(&mut current, Current { position, data }))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Current>> {
-        self.current.lock()
     }
 }
 

@@ -9,7 +9,7 @@ use dolomedes_raft::{
 use tokio::time::{Instant, sleep};
 
 use super::nodes::Cluster;
-use crate::group_harness::count;
+use crate::group_harness::{count, start};
 
 /// Waits until all replicas have reported the same idle index for `duration`, and returns it.
 async fn idle_for(cluster: &Cluster, duration: Duration) -> u64 {
@@ -97,7 +97,7 @@ async fn a_replica_is_fresh_only_while_it_has_what_is_committed() {
 async fn deliveries_share_the_next_entry_or_get_one_per_tick() {
     let cluster = Cluster::new(3, GroupOptions::default()).await;
     let group = cluster.group(1);
-    let deliver = || group.try_submit(Action::Deliver(Delivery::default()).to_command("job/a#1", 1)).unwrap();
+    let deliver = || start(&group, Action::Deliver(Delivery::default()).to_command("job/a#1", 1));
     let entries = || group.metrics().last.unwrap();
     let before = idle_for(&cluster, GroupTimeouts::default().election_max).await;
     let mut replies = Vec::new();

@@ -10,7 +10,7 @@ use dolomedes_raft::group::{
 use tokio::time::Instant;
 
 use super::nodes::Cluster;
-use crate::group_harness::{GROUP, count, counted, version};
+use crate::group_harness::{GROUP, count, counted, start, version};
 
 #[tokio::test(start_paused = true)]
 async fn three_nodes_elect_and_replicate() {
@@ -72,7 +72,7 @@ async fn cut_off(cut: impl Fn(&Cluster)) {
     let old = cluster.group(1);
     assert_eq!(version(old.submit(count("n", 100)).await.unwrap()), 1);
     cut(&cluster);
-    let pending = old.try_submit(count("n", 100)).unwrap();
+    let pending = start(&old, count("n", 100));
     let leader = cluster.leader_among([2, 3]).await;
     let (submitted, counted_to) = cluster.count_somehow("n", &[leader]).await;
     assert_eq!((submitted, counted_to), (1, 2), "what was not acknowledged is not there");
@@ -129,8 +129,7 @@ async fn crashes_of_any_node_lose_nothing_that_was_acknowledged() {
             assert!(count > acknowledged && count <= submitted, "{acknowledged} {count} {submitted}");
             acknowledged = count;
         }
-        let on_their_way: Vec<_> =
-            (0..5).filter_map(|_| cluster.group(leader).try_submit(count("n", 100)).ok()).collect();
+        let on_their_way: Vec<_> = (0..5).map(|_| start(&cluster.group(leader), count("n", 100))).collect();
         submitted += on_their_way.len() as u64;
         let left = cluster.crash(victim, |unsynced| unsynced * round / 6);
         drop(on_their_way);

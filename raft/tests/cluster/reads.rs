@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::nodes::Cluster;
-use crate::group_harness::count;
+use crate::group_harness::{count, start};
 
 /// A transport on whose streams the replies of some nodes are held back.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ async fn late_replies_do_not_confirm_a_read_on_a_deposed_leader() {
 
     let old = cluster.group(1);
     hold.send_replace([2, 3].into());
-    drop(old.try_submit(count("n", 1)).unwrap());
+    drop(start(&old, count("n", 1)));
     sleep(STEP).await;
     cluster.net.isolate(1, 1..=3);
     let leader = cluster.leader_among([2, 3]).await;

@@ -6,7 +6,7 @@ use dolomedes_raft::group::GroupOptions;
 use tokio::time::sleep;
 
 use super::nodes::Cluster;
-use crate::group_harness::{GROUP, count};
+use crate::group_harness::{GROUP, count, start};
 
 #[tokio::test(start_paused = true)]
 async fn a_deposed_leader_starts_after_its_log_was_truncated() {
@@ -14,7 +14,7 @@ async fn a_deposed_leader_starts_after_its_log_was_truncated() {
     cluster.count_somehow("n", &[1]).await;
     cluster.net.isolate(1, 1..=3);
     for _ in 0..4 {
-        drop(cluster.group(1).try_submit(count("lost", 1)).unwrap());
+        drop(start(&cluster.group(1), count("lost", 1)));
         sleep(Duration::from_millis(20)).await;
     }
     // The watermark rises meanwhile.

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use self::{
     frame::{MetaField, entry_index, entry_key},
@@ -116,7 +116,7 @@ impl LogStore {
     /// nothing will be reported as durable any more. `done` gets the same error in its turn.
     pub fn append(&self, entries: impl IntoIterator<Item = (u64, Bytes)>, done: Completion) -> Result<()> {
         self.inner.sync.wait_for_room();
-        let mut state = self.state();
+        let mut state = self.inner.state.lock();
         let written = self.write_entries(&mut state, entries);
         self.inner.sync.push(done, written.clone().err());
         written
@@ -165,7 +165,7 @@ impl LogStore {
     /// only if the log holds nothing of `range`.
     pub fn read_limited(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>> {
         let group = self.inner.group;
-        let state = self.state();
+        let state = self.inner.state.lock();
         let Some((first, last)) = state.held else {
             return Ok(Vec::new());
         };
@@ -204,17 +204,17 @@ impl LogStore {
 
     /// Index of the first entry held.
     pub fn first_index(&self) -> Option<u64> {
-        self.state().held.map(|(first, _)| first)
+        self.inner.state.lock().held.map(|(first, _)| first)
     }
 
     /// Index of the last entry held. Of an empty log, see [`purged`](Self::purged).
     pub fn last_index(&self) -> Option<u64> {
-        self.state().held.map(|(_, last)| last)
+        self.inner.state.lock().held.map(|(_, last)| last)
     }
 
     /// Removes all entries after `keep`, or all. Unsynced: durable with whatever is synced next.
     pub fn truncate_after(&self, keep: Option<u64>) -> Result<()> {
-        let mut state = self.state();
+        let mut state = self.inner.state.lock();
         let from = keep.map_or(0, |keep| keep.saturating_add(1));
         let Some((first, last)) = state.held.filter(|&(_, last)| from <= last) else {
             return Ok(());
@@ -238,7 +238,7 @@ impl LogStore {
     /// encoding of the log id) in the same step. A purge up to less than before changes nothing. Unsynced.
     pub fn purge(&self, upto: u64, mark: &[u8]) -> Result<()> {
         let group = self.inner.group;
-        let mut state = self.state();
+        let mut state = self.inner.state.lock();
         if state.purged.as_ref().is_some_and(|&(before, _)| upto <= before) {
             return Ok(());
         }
@@ -264,7 +264,7 @@ impl LogStore {
 
     /// The purged position: greatest index purged, and the bytes given with it.
     pub fn purged(&self) -> Option<(u64, Bytes)> {
-        self.state().purged.clone()
+        self.inner.state.lock().purged.clone()
     }
 
     /// Saves the vote; durable on return, together with everything written before. Blocks for a sync.
@@ -304,7 +304,7 @@ impl LogStore {
 
     /// The greatest index whose purge leaves about `keep_bytes` of entries; `None` while the log is smaller than that.
     pub fn purgeable(&self, keep_bytes: u64) -> Option<u64> {
-        self.state().sizes.purgeable(keep_bytes)
+        self.inner.state.lock().sizes.purgeable(keep_bytes)
     }
 
     /// The thread that makes this log durable.
@@ -314,10 +314,6 @@ impl LogStore {
 
     fn engine(&self) -> &Arc<dyn Engine> {
         self.inner.sync.engine()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock()
     }
 
     fn write(&self, batch: Batch) -> Result<()> {

@@ -216,14 +216,6 @@ impl Spool {
         Ok(())
     }
 
-    /// Appends records in order and returns the sequence number of the last one.
-    pub fn append_batch<B: AsRef<[u8]>>(&mut self, bodies: impl IntoIterator<Item = B>) -> Result<u64> {
-        for body in bodies {
-            self.append(body.as_ref())?;
-        }
-        Ok(self.last_seq())
-    }
-
     /// Returns when every appended record is on stable storage (one `fdatasync`; none if there is nothing to do), with
     /// the sequence number of the newest.
     ///

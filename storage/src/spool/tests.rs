@@ -60,7 +60,7 @@ fn a_reader_sees_only_what_is_synced() {
     let dir = TempDir::new().unwrap();
     let (mut spool, _) = Spool::open(dir.path(), SpoolOptions::default()).unwrap();
     let mut reader = spool.reader();
-    spool.append_batch(["a", "b"]).unwrap();
+    ["a", "b"].iter().for_each(|body| _ = spool.append(body.as_bytes()).unwrap());
     assert!(reader.read(1, u64::MAX, 1000).unwrap().is_empty());
     spool.sync().unwrap();
     spool.append(b"c").unwrap();
@@ -115,7 +115,7 @@ fn three_records(dir: &Path) -> PathBuf {
     let (mut spool, _) = Spool::open(dir, SpoolOptions::default()).unwrap();
     spool.append(b"aa").unwrap();
     spool.sync().unwrap();
-    spool.append_batch(["bb", "cc"]).unwrap();
+    ["bb", "cc"].iter().for_each(|body| _ = spool.append(body.as_bytes()).unwrap());
     spool.sync().unwrap();
     segments(dir).remove(0)
 }
@@ -224,7 +224,7 @@ fn a_failed_disk_poisons_the_spool_and_loses_nothing_acknowledged() {
             })
         };
         let (mut spool, _) = Spool::open_with(dir.path(), SpoolOptions::default(), wrap).unwrap();
-        spool.append_batch(["one", "two"]).unwrap();
+        ["one", "two"].iter().for_each(|body| _ = spool.append(body.as_bytes()).unwrap());
         spool.sync().unwrap();
         broken.store(true, Ordering::SeqCst);
         spool.append(b"three").unwrap();
@@ -321,7 +321,7 @@ fn a_hold_keeps_records_and_trimming_frees_the_last_segment() {
     let options = SpoolOptions { segment_bytes: 1, ..SpoolOptions::default() };
     let (mut spool, _) = Spool::open(dir.path(), options).unwrap();
     let (mut hold, reader) = (spool.hold(1), spool.reader());
-    spool.append_batch(["a", "b", "c", "d"]).unwrap();
+    ["a", "b", "c", "d"].iter().for_each(|body| _ = spool.append(body.as_bytes()).unwrap());
     let mut other = spool.hold(0);
     other.release(2).unwrap();
     assert_eq!(reader.first_seq(), 2);

@@ -6,7 +6,7 @@ mod page;
 
 use std::sync::LazyLock;
 
-use dolomedes_rules::{Content, ContentFormat, Request, RuleSet, extract_visit};
+use dolomedes_rules::{Content, ContentFormat, Request, RuleSet, Visit, extract_visit};
 
 static RULES: LazyLock<RuleSet> = LazyLock::new(|| {
     let listing =
@@ -19,7 +19,7 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let format = [ContentFormat::Markdown, ContentFormat::Text, ContentFormat::Html][usize::from(choice % 3)];
     let content = Content { format, main: choice % 2 == 1 };
     let results = page::with_page("text/html; charset=utf-8", body, |page| {
-        extract_visit(page, dolomedes_rules::Visit::of(&Request::default()), Some(&RULES), Some(content), content.main)
+        extract_visit(page, Visit::of(&Request::default()), Some(&RULES), Some(content), content.main)
     });
     assert!(results.extraction.content.unwrap_or_default().len() <= 16 << 20);
 });

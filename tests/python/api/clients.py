@@ -1,4 +1,4 @@
-"""What Firecrawl's other clients send and read: version 1, watchers, webhooks, actions and the reference's dialect."""
+"""What Firecrawl's other clients send and read: version 1, watchers, webhooks, actions and the reference's meaning of options."""
 
 import base64
 import json
@@ -48,7 +48,7 @@ def test_crawl_options():
     equal(crawl(server, moved.url("/manual/")), ["/deeper", "/new"])
 
 
-def test_the_dialect():
+def test_options_mean_what_the_reference_says():
     site = Site({"/docs": html(links("/docs/a?page=2", "/docsearch", "/docs/gone")), "/old": redirect("/docs/a"), **pages("/docs/a", "/docsearch")})
     server = serve("--dialect", "firecrawl")
     equal(crawl(server, site.url("/docs"), excludePaths=["page"]), ["/docs", "/docs/a?page=2", "/docs/gone"])

@@ -19,7 +19,7 @@ use dolomedes_raft::{
 use dolomedes_server::jobs::job_of;
 use tokio::time::{Instant, sleep};
 
-use super::{Job, PAGES, Shared, lock};
+use super::{Job, PAGES, Shared};
 use crate::cluster::{client::Client, shards::local};
 
 const LEASE_MS: u64 = 3_000;
@@ -113,7 +113,7 @@ impl Crawler {
         let mut results = Vec::new();
         for message in grant.messages {
             let number = *Recurring::wrap(&message.payload).payload.first()?;
-            lock(&job.visits).insert(number, Instant::now());
+            job.visits.lock().insert(number, Instant::now());
             if number + 1 < PAGES {
                 self.client
                     .submit_with_retries(&Command::Put { queue, messages: vec![page(number + 1)] })

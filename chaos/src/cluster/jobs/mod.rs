@@ -19,7 +19,7 @@ use dolomedes_raft::command::{
     rounds::{Schedule, SetRounds},
     shards::{Action, Settings},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     task::JoinSet,
@@ -92,12 +92,8 @@ impl Job {
     }
 
     fn is_visited_since(&self, since: Instant) -> bool {
-        lock(&self.visits).values().filter(|at| **at >= since).count() == usize::from(PAGES)
+        self.visits.lock().values().filter(|at| **at >= since).count() == usize::from(PAGES)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 /// What the nodes and the operator share.
@@ -111,7 +107,7 @@ struct Shared {
 
 impl Shared {
     fn wake(&self, client: &mut Client) {
-        for ((_, group), waker) in &*lock(&self.wakers) {
+        for ((_, group), waker) in &*self.wakers.lock() {
             if *group != client.group {
                 continue;
             }

@@ -29,7 +29,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Shared, crawler::Crawler, lock};
+use super::{Shared, crawler::Crawler};
 use crate::cluster::{
     ShardBug,
     client::Client,
@@ -57,7 +57,7 @@ impl Node {
     }
 
     fn changed(&self, job: &str) -> Arc<Notify> {
-        lock(&self.changes).entry(job.to_owned()).or_default().clone()
+        self.changes.lock().entry(job.to_owned()).or_default().clone()
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) fn start(shared: &Arc<Shared>, number: u64, incarnation: u64, tasks: 
     let node = Arc::new(node);
     for &group in shared.world.layout.crawl_groups() {
         let waker = Arc::new(Notify::new());
-        lock(&shared.wakers).insert((number, group), waker.clone());
+        shared.wakers.lock().insert((number, group), waker.clone());
         let poller = Poller {
             shared: shared.clone(),
             node: node.clone(),
@@ -156,7 +156,7 @@ impl Poller {
     fn admit(&self) {
         let now = self.node.hastened(Instant::now());
         let group = self.client.group;
-        let mut roster = lock(&self.node.roster);
+        let mut roster = self.node.roster.lock();
         for job in roster.values_mut() {
             job.due.remove(&group);
         }
@@ -179,7 +179,7 @@ impl Poller {
         let world = self.shared.world.clone();
         let group = self.client.group;
         let job = job_of(&info.name).to_owned();
-        let phase = lock(&self.node.roster).get(&job).map(|job| job.phase);
+        let phase = self.node.roster.lock().get(&job).map(|job| job.phase);
         let is_running = info.state == QueueState::Running;
         let is_awake = is_running && phase != Some(Phase::Asleep);
         let leads =

@@ -53,7 +53,6 @@ impl KnownCache {
     }
 
     fn shard(&self, fingerprint: u128) -> MutexGuard<'_, Shard> {
-        // Poisoning is harmless: every entry is valid at all times.
         self.shards[fingerprint as usize % SHARDS].lock()
     }
 

@@ -15,7 +15,7 @@ use dolomedes_rules::Page;
 use dolomedes_sink::record::LargeBody;
 use dolomedes_storage::spool::NewAttachment;
 use http::HeaderMap;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sha1::{Digest as _, Sha1};
 use tokio::task::block_in_place;
 use url::Url;
@@ -147,17 +147,12 @@ fn explain(spool: &Path, error: &io::Error) -> io::Error {
 pub(crate) struct Receiver {
     url: Url,
     streaming: Streaming,
-    body: Mutex<Option<Box<StreamedBody>>>,
+    pub(crate) body: Mutex<Option<Box<StreamedBody>>>,
 }
 
 impl Receiver {
     pub(crate) fn new(url: Url, streaming: Streaming) -> Self {
         Self { url, streaming, body: Mutex::default() }
-    }
-
-    /// `None` if the body has stayed in memory.
-    pub(crate) fn body(&self) -> MutexGuard<'_, Option<Box<StreamedBody>>> {
-        self.body.lock()
     }
 }
 
@@ -171,7 +166,7 @@ impl Overflow for Receiver {
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<()> {
-        let mut body = self.body();
+        let mut body = self.body.lock();
         match &mut *body {
             Some(body) => body.append(bytes)?,
             None => *body = Some(StreamedBody::create(&self.streaming, bytes)?),
@@ -180,7 +175,7 @@ impl Overflow for Receiver {
     }
 
     fn timed_out(&self, failure: FetchFailure) {
-        if let Some(body) = &mut *self.body() {
+        if let Some(body) = &mut *self.body.lock() {
             body.timeout = Some(failure);
         }
     }

@@ -9,7 +9,7 @@ use std::{
 use dolomedes_document::trap::{LargestPattern, PatternUsage, Usage};
 use dolomedes_items::Health;
 use dolomedes_sink::record::{Change, SkipCounts};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Serialize;
 
 /// Patterns of traps or actions counted one by one; further ones are summed up as `other`.
@@ -64,7 +64,7 @@ pub struct Stats {
     actions: Mutex<BTreeMap<String, u64>>,
     skips: Mutex<SkipCounts>,
     changes: Mutex<BTreeMap<&'static str, u64>>,
-    run: Mutex<RunCounts>,
+    pub(crate) run: Mutex<RunCounts>,
     pub(crate) rule_health: Mutex<Health>,
     pub(crate) usage: Mutex<Usage>,
     shells: AtomicU64,
@@ -163,17 +163,13 @@ impl Stats {
         let name = change.map_or("unknown", Change::as_str);
         *self.changes.lock().entry(name).or_default() += 1;
         if let Some(change) = change.filter(|change| *change != Change::Gone || has_lost_content) {
-            *self.run().changes.entry(change).or_default() += 1;
+            *self.run.lock().changes.entry(change).or_default() += 1;
         }
-    }
-
-    pub(crate) fn run(&self) -> MutexGuard<'_, RunCounts> {
-        self.run.lock()
     }
 
     /// The URLs of this run.
     pub fn this_run(&self) -> RunCounts {
-        RunCounts { pages: Self::get(&self.pages), ok: Self::get(&self.ok), ..self.run().clone() }
+        RunCounts { pages: Self::get(&self.pages), ok: Self::get(&self.ok), ..self.run.lock().clone() }
     }
 
     /// The records of a recrawl by their `change`; `unknown` counts those without one.

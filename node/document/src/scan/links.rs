@@ -150,6 +150,8 @@ pub struct PageScan<'a> {
     pub canonical: Option<Cow<'a, str>>,
     /// The first declared refresh, if it names a URL.
     pub refresh: Option<Refresh<'a>>,
+    /// The same even if it names no URL. Its `href` is then empty.
+    pub first_refresh: Option<Refresh<'a>>,
     /// Directives of meta elements for `robots` and for our agent.
     pub robots: MetaRobots,
     /// Links in document order, repeats included.
@@ -188,11 +190,6 @@ const ENDS: ElementSet = ElementSet::of(&[Element::Noscript, Element::Svg]);
 
 /// Scans a decoded page.
 pub fn scan<'a>(text: &'a str, options: &ScanOptions<'_>) -> PageScan<'a> {
-    scan_with_reload(text, options).0
-}
-
-/// As [`scan`], and gives the page's first refresh even if it names no URL. Its `href` is then empty.
-pub fn scan_with_reload<'a>(text: &'a str, options: &ScanOptions<'_>) -> (PageScan<'a>, Option<Refresh<'a>>) {
     let starts = if options.assets { NAVIGATION.union(ASSETS) } else { NAVIGATION };
     let mut scanner = Scanner {
         tokenizer: Tokenizer::new(text, options.syntax, starts, ENDS),
@@ -201,13 +198,12 @@ pub fn scan_with_reload<'a>(text: &'a str, options: &ScanOptions<'_>) -> (PageSc
         svg_depth: 0,
         noscript_depth: 0,
         title_seen: false,
-        first_refresh: None,
     };
     while let Some(tag) = scanner.tokenizer.next_tag() {
         scanner.tag(tag);
     }
     scanner.page.capped.attributes = scanner.tokenizer.attributes_capped();
-    (scanner.page, scanner.first_refresh)
+    scanner.page
 }
 
 struct Scanner<'a, 'o> {
@@ -217,7 +213,6 @@ struct Scanner<'a, 'o> {
     svg_depth: u32,
     noscript_depth: u32,
     title_seen: bool,
-    first_refresh: Option<Refresh<'a>>,
 }
 
 impl<'a> Scanner<'a, '_> {
@@ -354,7 +349,7 @@ impl<'a> Scanner<'a, '_> {
                 self.page.robots.add_content(&content);
             }
         }
-        if self.first_refresh.is_none()
+        if self.page.first_refresh.is_none()
             && self.value_of(b"http-equiv").is_some_and(|pragma| pragma.eq_ignore_ascii_case("refresh"))
             && let Some(content) = self.value_of(b"content")
         {
@@ -369,7 +364,7 @@ impl<'a> Scanner<'a, '_> {
             // Only a page's first refresh counts, even if it just reloads.
             let in_noscript = self.noscript_depth > 0;
             self.page.refresh = href.map(|href| Refresh { delay, href: strip(href), in_noscript });
-            self.first_refresh =
+            self.page.first_refresh =
                 self.page.refresh.clone().or(Some(Refresh { delay, href: "".into(), in_noscript }));
         }
     }

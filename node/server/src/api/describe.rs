@@ -42,8 +42,7 @@ pub(super) async fn assemble(
     let name = || request.name.clone();
     let job = call!(to.clone(), JobsClient.show_job(v1::ShowJobRequest { name: name() })).await?.into_inner();
     let has_dead = job.counts.unwrap_or_default().dead > 0;
-    let timeout_ms = if request.timeout_ms == 0 { DEFAULT_TIMEOUT_MS } else { request.timeout_ms };
-    let deadline = Instant::now() + Duration::from_millis(timeout_ms.min(MAX_TIMEOUT_MS).into());
+    let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.min(MAX_TIMEOUT_MS).into());
 
     let shortfalls =
         || call!(to.clone(), ShortfallsClient.list_shortfalls(v1::ListShortfallsRequest { name: name() }));

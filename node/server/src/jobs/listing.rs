@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_raft::{command::QueueState, group::SubmitError, machine::read::QueueInfo};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Catalog, FrontierName, JobId, PREFIX};
@@ -75,16 +75,10 @@ struct Last {
     asks_leader: bool,
 }
 
-impl Listings {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Last>> {
-        self.0.lock()
-    }
-}
-
 impl Catalog {
     /// Has the jobs of `group` read again without waiting for the next poll.
     pub(crate) fn poll_now(&self, group: u32) {
-        self.listings.lock().entry(group).or_default().asks_leader = true;
+        self.listings.0.lock().entry(group).or_default().asks_leader = true;
         self.wake.notify_one();
     }
 
@@ -92,7 +86,7 @@ impl Catalog {
     pub(crate) async fn poll_listing(&self, group: u32) -> Result<Listing, SubmitError> {
         let holds_at =
             self.node.group(group).and_then(|group| group.fresh_index()).or_else(|| self.node.idle_digest());
-        let last = self.listings.lock().get(&group).cloned().unwrap_or_default();
+        let last = self.listings.0.lock().get(&group).cloned().unwrap_or_default();
         if !last.asks_leader && holds_at.is_some() && holds_at == last.holds_at {
             return Ok(last.listing);
         }
@@ -110,7 +104,7 @@ impl Catalog {
             });
         }
         let listing = Listing(queues.into());
-        let mut listings = self.listings.lock();
+        let mut listings = self.listings.0.lock();
         let newest = listings.entry(group).or_default();
         newest.asks_leader &= !last.asks_leader;
         // Another poller may have been faster.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_options::{Cron, Keep, cron, location::NodeSelector};
 use dolomedes_raft::group::SubmitError;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Catalog, JobId, PREFIX, Spec, job_of};
@@ -69,19 +69,15 @@ struct Entry {
 }
 
 impl Cache {
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.0.lock()
-    }
-
     pub(crate) fn retain(&self, is_listed: impl Fn(JobId) -> bool) {
-        self.lock().entries.retain(|id, _| is_listed(*id));
+        self.0.lock().entries.retain(|id, _| is_listed(*id));
     }
 }
 
 impl Catalog {
     /// The settings of a job or shard, which may be old if its group is unavailable. `None` if the job has been deleted.
     pub(crate) async fn settings(&self, name: &str, id: JobId) -> Result<Option<Arc<Settings>>, SubmitError> {
-        let known = self.settings.lock().entries.get(&id).map(|it| (it.settings.clone(), it.read_at));
+        let known = self.settings.0.lock().entries.get(&id).map(|it| (it.settings.clone(), it.read_at));
         match known {
             Some((settings, read_at)) if read_at.elapsed() < MAX_AGE => Ok(Some(settings)),
             Some((settings, _)) => Ok(self.read_settings(name, id).await.unwrap_or(Some(settings))),
@@ -105,7 +101,7 @@ impl Catalog {
             return Ok(None);
         }
         let settings = Arc::new(Settings::of(Spec::read(&spec).ok()));
-        let mut known = self.settings.lock();
+        let mut known = self.settings.0.lock();
         if known.updates == updates {
             let entry = Entry { job: job.to_owned(), settings: settings.clone(), read_at: Instant::now() };
             known.entries.insert(id, entry);
@@ -115,18 +111,18 @@ impl Catalog {
 
     /// As [`Self::settings`], without a read.
     pub(crate) fn known_settings(&self, id: JobId) -> Option<Arc<Settings>> {
-        Some(self.settings.lock().entries.get(&id)?.settings.clone())
+        Some(self.settings.0.lock().entries.get(&id)?.settings.clone())
     }
 
     /// After a job has been updated or deleted.
     pub(crate) fn forget_settings(&self, job: &str) {
-        let mut known = self.settings.lock();
+        let mut known = self.settings.0.lock();
         known.entries.retain(|_, entry| entry.job != job);
         known.updates += 1;
     }
 
     /// Changes with each [`Self::forget_settings`].
     pub(crate) fn settings_updates(&self) -> u64 {
-        self.settings.lock().updates
+        self.settings.0.lock().updates
     }
 }

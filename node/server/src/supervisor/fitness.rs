@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::Supervisor;
 use crate::jobs::Settings;
@@ -14,7 +14,7 @@ const MAX_RESERVE: u64 = 1 << 30;
 #[derive(Default)]
 pub(super) struct Fitness {
     zone: OnceLock<Arc<str>>,
-    disk_shortage: Mutex<Option<String>>,
+    pub(super) disk_shortage: Mutex<Option<String>>,
 }
 
 /// The free bytes that a node needs for crawling. It needs more to start again, because each start opens new files.
@@ -43,10 +43,6 @@ impl Supervisor {
         true
     }
 
-    pub(super) fn disk_shortage(&self) -> MutexGuard<'_, Option<String>> {
-        self.fitness.disk_shortage.lock()
-    }
-
     pub(super) fn check_disk(&self) {
         // Some file systems report no size.
         let Some(disk) = rustix::fs::statvfs(self.node.dir().path()).ok().filter(|disk| disk.f_blocks > 0)
@@ -54,7 +50,7 @@ impl Supervisor {
             return;
         };
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        let mut shortage = self.disk_shortage();
+        let mut shortage = self.fitness.disk_shortage.lock();
         let needed = |is_short| {
             needed_bytes(self.policy.min_free_disk, disk.f_blocks.saturating_mul(disk.f_frsize), is_short)
         };
@@ -82,6 +78,9 @@ impl Supervisor {
         if self.node.paths().awaits_route() {
             return Some("no other node has connected to this worker yet".to_owned());
         }
-        settings.nodes.refusal(&self.zone(), &self.policy.labels).or_else(|| self.disk_shortage().clone())
+        settings
+            .nodes
+            .refusal(&self.zone(), &self.policy.labels)
+            .or_else(|| self.fitness.disk_shortage.lock().clone())
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
@@ -20,24 +20,19 @@ const CONCURRENT_READS: usize = 16;
 pub(super) struct Roster(Mutex<BTreeMap<String, Job>>);
 
 impl Supervisor {
-    /// Lock it after the table and the shards.
-    fn roster(&self) -> MutexGuard<'_, BTreeMap<String, Job>> {
-        self.roster.0.lock()
-    }
-
     /// Takes in a listing of `group`.
     pub(super) async fn admit(&self, group: u32, listing: &Listing) {
         self.note_due_times(group, listing);
         if self.read_zone().await {
             self.read_settings(listing).await;
         }
-        admission::admit(self.roster().values_mut(), MAX_RUNNING, Instant::now());
+        admission::admit(self.roster.0.lock().values_mut(), MAX_RUNNING, Instant::now());
     }
 
     fn note_due_times(&self, group: u32, listing: &Listing) {
         let now = Instant::now();
         let table = self.table.lock();
-        let mut roster = self.roster();
+        let mut roster = self.roster.0.lock();
         for job in roster.values_mut() {
             job.due.remove(&group);
             job.is_delivering = false;
@@ -74,7 +69,7 @@ impl Supervisor {
 
     async fn apply_settings(&self, name: &FrontierName, id: JobId) {
         if let Ok(Some(settings)) = self.jobs.settings(name, id).await
-            && let Some(job) = self.roster().get_mut(name.job())
+            && let Some(job) = self.roster.0.lock().get_mut(name.job())
         {
             job.priority = settings.priority;
             job.refusal = self.refusal(&settings);
@@ -85,7 +80,7 @@ impl Supervisor {
     pub(super) fn is_at_rest(&self, group: u32, listing: &Listing) -> bool {
         let now = Instant::now();
         let table = self.table.lock();
-        let roster = self.roster();
+        let roster = self.roster.0.lock();
         let origin = self.node.number();
         if listing.frontiers().any(|it| !table.contains_key(&Part { job: it.id, origin })) {
             return false;
@@ -100,13 +95,13 @@ impl Supervisor {
 
     /// The phase of the job that has this frontier. `None` if it is not running.
     pub(crate) fn phase(&self, name: &FrontierName) -> Option<Phase> {
-        Some(self.roster().get(name.job())?.phase)
+        Some(self.roster.0.lock().get(name.job())?.phase)
     }
 
     /// [`SLEEPING`] or [`WAITING`], and the reason.
     pub(crate) fn why_closed(&self, name: &str) -> Option<(&'static str, String)> {
         let is_full = super::open_jobs(&self.table.lock(), name) >= MAX_RUNNING;
-        let roster = self.roster();
+        let roster = self.roster.0.lock();
         let job = roster.get(name)?;
         if job.phase == Phase::Asleep {
             let Some(due_at) = job.due_at() else { return Some((SLEEPING, "nothing is due".to_owned())) };

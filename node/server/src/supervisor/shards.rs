@@ -9,7 +9,7 @@ use dolomedes_raft::{
     machine::read::QueueInfo,
     shards::{forward, keep_coordinating},
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
     time::{Instant, timeout},
@@ -76,26 +76,22 @@ where
 }
 
 impl Supervisor {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.shards.0.lock()
-    }
-
     /// Ends the coordinators and forwarders.
     pub(super) fn forget_shards(&self) {
-        *self.known() = Known::default();
+        *self.shards.0.lock() = Known::default();
     }
 
     /// Takes in a listing of `group`.
     pub(super) async fn follow_shards(&self, group: u32, listing: &Listing) {
         let leads = self.node.group(group).is_some_and(|group| group.watch().borrow().leads);
         let is_listed = |id: &JobId| id.0 != group || listing.iter().any(|it| it.id == *id);
-        self.known().heads.retain(|id, _| is_listed(id));
-        self.known().shards.retain(|id, _| is_listed(id));
+        self.shards.0.lock().heads.retain(|id, _| is_listed(id));
+        self.shards.0.lock().shards.retain(|id, _| is_listed(id));
         listing.heads().for_each(|head| self.follow_head(head, leads));
         for shard in listing.shards() {
             let Some(of) = self.describe_shard(shard).await else { continue };
             self.follow_shard(shard, of.clone(), leads);
-            let is_orphan = leads && !self.known().heads.contains_key(&of.head);
+            let is_orphan = leads && !self.shards.0.lock().heads.contains_key(&of.head);
             if is_orphan
                 && let Ok(Ok(found)) = timeout(
                     self.node.extend(ORPHAN_TIMEOUT),
@@ -116,7 +112,7 @@ impl Supervisor {
         {
             watch.activity().counters(&listed.info.counters);
         }
-        let mut known = self.known();
+        let mut known = self.shards.0.lock();
         let head = known.heads.entry(listed.id).or_default();
         keep(&mut head.coordinator, leads, || {
             let node = self.node.clone();
@@ -141,7 +137,7 @@ impl Supervisor {
     fn follow_shard(&self, Listed { name, id, info, due_at, .. }: &Listed, of: Arc<ShardOf>, leads: bool) {
         let group = id.0;
         let (now, members): (_, Vec<u64>) = (Instant::now(), self.node.members().into_keys().collect());
-        let Known { heads, shards } = &mut *self.known();
+        let Known { heads, shards } = &mut *self.shards.0.lock();
         let shard = shards.entry(*id).or_insert_with(|| KnownShard {
             of,
             info: info.clone(),
@@ -170,7 +166,7 @@ impl Supervisor {
 
     /// The job of a shard that was listed.
     pub(super) fn shard(&self, id: JobId) -> Option<Arc<ShardOf>> {
-        self.known().shards.get(&id).map(|shard| shard.of.clone())
+        self.shards.0.lock().shards.get(&id).map(|shard| shard.of.clone())
     }
 
     /// Whether this node should crawl a job or shard.
@@ -179,7 +175,9 @@ impl Supervisor {
         if self.jobs.known_settings(id).is_some_and(|settings| !settings.nodes.allows_all()) {
             return true;
         }
-        self.known()
+        self.shards
+            .0
+            .lock()
             .shards
             .get(&id)
             .is_none_or(|shard| shard.rank.0 == 0 || Instant::now() < shard.helps_until)
@@ -188,7 +186,7 @@ impl Supervisor {
     /// Divides each job's `--concurrency` among its shards on this node, by their numbers of hosts with work.
     pub(super) fn divide_concurrency(&self) {
         let table = self.table.lock();
-        let (known, mut jobs) = (self.known(), BTreeMap::<JobId, Vec<_>>::new());
+        let (known, mut jobs) = (self.shards.0.lock(), BTreeMap::<JobId, Vec<_>>::new());
         for (part, entry) in
             table.iter().filter(|(part, entry)| entry.working.is_some() && self.store.is_own(**part))
         {

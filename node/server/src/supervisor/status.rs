@@ -97,8 +97,13 @@ impl Supervisor {
     /// The records that wait for a sink on this node, and why seeds failed. The job may have reached other seeds.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
         let mut problems = Vec::from_iter(self.policy.problem(&self.node));
-        problems
-            .extend(self.disk_shortage().clone().map(|cause| found_by(self.node.number(), DISK, "", cause)));
+        problems.extend(
+            self.fitness
+                .disk_shortage
+                .lock()
+                .clone()
+                .map(|cause| found_by(self.node.number(), DISK, "", cause)),
+        );
         let members = self.node.members();
         let mut faults = Vec::from_iter(self.table.lock().values().flat_map(|entry| entry.watch.faults()));
         faults.retain(|fault| members.contains_key(&fault.node));

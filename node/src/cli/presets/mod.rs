@@ -72,7 +72,7 @@ impl Flags {
     fn accept(&self, mut options: CrawlOptions) -> Result<CrawlOptions, Usage> {
         super::paths::refuse(&options.urls)?;
         if let Some(path) = options.config.take() {
-            options = options.or_else_from(file::read(&path).map_err(Usage)?);
+            options = options.or_else_from(file::load(&path).map_err(Usage)?.0);
         }
         let given = serde_json::to_value(&options).map_err(|error| Usage(error.into()))?;
         let switches = [

@@ -24,7 +24,7 @@ use tracing_subscriber::{
 };
 
 use self::{limit::Limit, line::Line};
-use super::{Role, lock, settings::from_env, traces};
+use super::{Role, settings::from_env, traces};
 
 /// The default filter: the events that concern an operator.
 const EVENTS: &str = "error,opentelemetry=warn,dolomedes=info,dolomedes_raft::cluster::controller=warn,\
@@ -120,7 +120,7 @@ impl Writer {
         if line.level > Level::INFO {
             return Some(0);
         }
-        let mut limits = lock(&self.limits);
+        let mut limits = self.limits.lock();
         let hash = limits.hasher().hash_one((&line.message, &line.fields));
         limits.entry(statement).or_default().admit(hash, self.started.elapsed())
     }

@@ -17,7 +17,7 @@ use opentelemetry::{KeyValue, global, metrics::Counter};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{NAME, lock};
+use crate::NAME;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Gauges disappear when their source has ended or hung for this long.
@@ -44,7 +44,7 @@ impl Samples {
     /// Reports a current value.
     pub fn gauge(&mut self, name: &'static str, help: &'static str, labels: &[KeyValue], value: f64) {
         static REGISTERED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
-        if lock(&REGISTERED).insert(name) {
+        if REGISTERED.lock().insert(name) {
             register_gauge(name, help);
         }
         self.gauges.push(((name, labels.to_vec()), value));
@@ -73,7 +73,7 @@ fn register_gauge(name: &'static str, help: &'static str) {
         .f64_observable_gauge(name)
         .with_description(help)
         .with_callback(move |observer| {
-            for (_, poll) in lock(&POLLS).values().filter(|(at, _)| at.elapsed() < MAX_AGE) {
+            for (_, poll) in POLLS.lock().values().filter(|(at, _)| at.elapsed() < MAX_AGE) {
                 for ((_, labels), value) in
                     poll.iter().flat_map(|gauges| gauges.iter()).filter(|((of, _), _)| *of == name)
                 {
@@ -98,7 +98,7 @@ impl Sampler {
         let (id, mut samples) = (NEXT_ID.fetch_add(1, Relaxed), Samples::default());
         let poll = Arc::new(Mutex::new(move || {
             source(&mut samples);
-            let mut polls = lock(&POLLS);
+            let mut polls = POLLS.lock();
             polls.retain(|_, (at, _)| at.elapsed() < MAX_AGE);
             let mut poll: Poll = samples.cached.values().cloned().collect();
             poll.push(Arc::new(std::mem::take(&mut samples.gauges)));
@@ -108,7 +108,7 @@ impl Sampler {
         let weak = Arc::downgrade(&poll);
         let task = tokio::spawn(async move {
             while let Some(poll) = weak.upgrade() {
-                let _ = tokio::task::spawn_blocking(move || lock(&poll)()).await;
+                let _ = tokio::task::spawn_blocking(move || poll.lock()()).await;
                 dolomedes_raft::timer::next_tick(INTERVAL).await;
             }
         });
@@ -125,7 +125,7 @@ impl Sampler {
 impl Drop for Sampler {
     fn drop(&mut self) {
         if self.poll_at_end {
-            lock(&self.poll)();
+            self.poll.lock()();
         }
     }
 }

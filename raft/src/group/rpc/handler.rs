@@ -50,15 +50,11 @@ impl GroupHandler {
 
     /// Starts handling RPCs for `group`.
     pub fn add(&self, group: &Group) {
-        self.lock().insert(group.number(), group.endpoint());
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Endpoint>>> {
-        self.groups.lock()
+        self.groups.lock().insert(group.number(), group.endpoint());
     }
 
     fn find(&self, group: u32) -> Result<Arc<Endpoint>, String> {
-        self.lock().get(&group).cloned().ok_or_else(|| format!("group {group} is not on this node"))
+        self.groups.lock().get(&group).cloned().ok_or_else(|| format!("group {group} is not on this node"))
     }
 
     fn answer(&self, from: NodeNumber, request: &Bytes) -> Pending<Result<Bytes, String>> {
@@ -83,7 +79,8 @@ impl Handler for GroupHandler {
             Some(Err(error)) => return Box::pin(std::future::ready(Err(error.to_string()))),
         };
         // The transport may run on another runtime than consensus, which all groups of a node share.
-        let Some(runtime) = self.lock().values().next().map(|endpoint| endpoint.runtime.clone()) else {
+        let Some(runtime) = self.groups.lock().values().next().map(|endpoint| endpoint.runtime.clone())
+        else {
             return answer;
         };
         Box::pin(async move {

@@ -172,11 +172,10 @@ impl Stages {
     ) {
         let Page { response, output, .. } = page;
         let rules = page.rules.as_deref();
-        let tracked = if self.links.is_reconciled { rules } else { None };
         let rendered = page.rendered.as_deref();
         let is_stub = page.verdict != Verdict::Page;
 
-        let listed = match tracked {
+        let listed = match rules {
             Some(rules) if page.has_content && !is_stub => {
                 self.comparer.ends.judge(plan, rules, &response.body, output)
             }
@@ -207,7 +206,7 @@ impl Stages {
             requested: rendered.map_or(&[], |it| &it.assets),
             is_reserved: false,
             is_stub,
-            lists_known: tracked.is_some_and(RuleVersion::has_keys),
+            lists_known: rules.is_some_and(RuleVersion::has_keys),
         };
         (page.outcome, page.links) = s5_extract::read_links(source, response, results, draft, &self.reporter);
 
@@ -216,7 +215,7 @@ impl Stages {
         if had_trap || draft.page.links.trap > 0 {
             draft.diagnostics.omit(Omission::Trap);
         }
-        if let Some(rules) = tracked {
+        if let Some(rules) = rules {
             page.is_listing = listed.is_some() || self.comparer.ends.expected(plan, rules).is_some();
             let mut found = Found::new(plan, rules, output, listed, &page.links, draft, self.consumer);
             found.is_partial |= rendered.is_some_and(|it| it.is_partial);

@@ -131,7 +131,7 @@ impl Sender<'_> {
             self.requester.telemetry.fetch(&fetcher, request, call.body, overflow, self.sent).await;
         let mut streamed = None;
         if let Ok(response) = &mut result {
-            streamed = receiver.and_then(|receiver| receiver.body().take());
+            streamed = receiver.and_then(|receiver| receiver.body.lock().take());
             for pins in &call.pins {
                 pins.apply(&mut response.headers);
             }

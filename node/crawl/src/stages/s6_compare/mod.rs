@@ -129,7 +129,7 @@ impl Comparer {
         draft: &mut Draft,
     ) -> Option<Inventory> {
         let is_page = !plan.is_last() && plan.request().download.is_none();
-        let rules = rules.filter(|_| self.links.is_reconciled && is_page)?;
+        let rules = rules.filter(|_| is_page)?;
         let found = reading.found.take().unwrap_or_default();
         let expected = (self.ends.expected(plan, rules), self.ends.awaited(plan).is_some());
         let source = plan.source(&self.links, self.reporter.now_ms());

@@ -35,11 +35,11 @@ impl Tally {
             End::Answered(UrlOutcome::Sitemap, Some(_)) => stats.error("sitemap_unavailable"),
             End::Answered(_, Some(code)) | End::GivenUp(_, code) => {
                 stats.error(&code.text());
-                stats.run().failed += 1;
+                stats.run.lock().failed += 1;
             }
             End::Refused(code) => {
                 stats.error(&code.text());
-                *stats.run().left_out.entry(code.text().into()).or_default() += 1;
+                *stats.run.lock().left_out.entry(code.text().into()).or_default() += 1;
             }
         }
         match self.end {
