@@ -255,7 +255,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
         args;
     super::paths::refuse(&seeds)?;
     let from_file = match &file {
-        Some(path) => file::load(path).map_err(Usage)?.0,
+        Some(path) => file::read(path).map_err(Usage)?,
         None => file::JobFile::default(),
     };
     let name = name.or(from_file.name);

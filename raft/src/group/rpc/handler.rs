@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dolomedes_netproto::peer::{Handler, Lane, NodeNumber, PeerStream, Pending};
 use futures_util::{StreamExt, future::join_all, stream};
 use openraft::raft::{VoteRequest, VoteResponse};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
     sync::{OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, mpsc},

@@ -15,7 +15,7 @@ use dolomedes_raft::{
     command::{Command, QueueConfig, QueueId, QueueState, Reply, RequeueFrom},
     machine::read::QueueInfo,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},

@@ -62,7 +62,7 @@ pub fn judge(document: Document<'_>, may_repeat: bool) -> Verdict {
     let mut refresh = refresh_header(url, headers).or(navigation.map(|target| (0, target.clone())));
     if refresh.is_none() {
         let page = scan::scan(&html.text, &ScanOptions::default());
-        if let Some(meta) = page.first_refresh {
+        if let Some(meta) = &page.first_refresh {
             // For a browser with scripts, this is the page.
             is_stub &= !meta.in_noscript;
             let target = match page.refresh {
