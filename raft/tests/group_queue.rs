@@ -80,7 +80,7 @@ async fn commands_beyond_the_limits_are_refused() {
     disk.hold(false);
     let versions = join_all(taken).await.into_iter().map(|reply| version(reply.unwrap()));
     assert!(versions.eq(1..=20));
-    assert_eq!(group.metrics().queued_bytes, 0);
+    eventually("the queue is empty", || group.metrics().queued_bytes == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

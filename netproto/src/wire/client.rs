@@ -113,7 +113,7 @@ pub enum ClientError {
 
 /// A node gives no reason when it does not know a call.
 fn refusal(status: &Status) -> &str {
-    if status.code() == Code::Unimplemented && status.message().is_empty() {
+    if status.code() == Code::Unimplemented {
         return "the cluster runs an older release, which does not have this call; upgrade all its nodes";
     }
     status.message()

@@ -7,7 +7,7 @@ use url::Url;
 use super::rules::{RobotsRules, product_token};
 
 fn allows(file: &str, agent: &str, url: &str) -> bool {
-    RobotsRules::parse(file.as_bytes(), false, agent).allows(&Url::parse(url).unwrap())
+    RobotsRules::parse(file.as_bytes(), false, agent, None).allows(&Url::parse(url).unwrap())
 }
 
 /// Checks URLs, or paths at foo.bar, that are allowed and disallowed to FooBot.
@@ -248,7 +248,7 @@ fn byte_order_marks() {
     let counts = |start: &[u8], middle: &[u8]| {
         let file = [start, b"User-Agent: foo\n", middle, b"Disallow: /AnyValue\n"].concat();
         let url = Url::parse("http://foo.bar/AnyValue").unwrap();
-        !RobotsRules::parse(&file, false, "foo").allows(&url)
+        !RobotsRules::parse(&file, false, "foo", None).allows(&url)
     };
     assert!(counts(b"\xEF\xBB\xBF", b""));
     assert!(counts(b"\xEF\xBB", b""));
@@ -262,7 +262,7 @@ fn sitemaps() {
     let group = "User-Agent: foo\nAllow: /some/path\nUser-Agent: bar\n\n\n";
     let line = "Sitemap: http://foo.bar/sitemap.xml\n";
     for file in [format!("{group}{line}"), format!("{line}{group}")] {
-        let rules = RobotsRules::parse(file.as_bytes(), false, "other");
+        let rules = RobotsRules::parse(file.as_bytes(), false, "other", None);
         assert_eq!(rules.sitemaps()[0].as_str(), "http://foo.bar/sitemap.xml");
     }
 }

@@ -47,12 +47,8 @@ impl Default for RobotsRules {
 impl RobotsRules {
     /// Parses a file for the product token `token`. `truncated` means that `file` is a prefix, so its last
     /// line may be incomplete. Never fails: invalid lines are ignored, and an HTML page has no rules.
-    pub fn parse(file: &[u8], truncated: bool, token: &str) -> Self {
-        Self::parse_at(file, truncated, token, None)
-    }
-
-    /// The same for a file fetched from `base`, against which relative sitemap URLs are resolved.
-    pub(super) fn parse_at(file: &[u8], truncated: bool, token: &str, base: Option<&Url>) -> Self {
+    /// Relative sitemap URLs are resolved against `base`.
+    pub fn parse(file: &[u8], truncated: bool, token: &str, base: Option<&Url>) -> Self {
         let file = from_utf16(file);
         let file = without_byte_order_mark(whole_lines(&file, truncated));
         if is_html(file) {
@@ -186,7 +182,7 @@ mod tests {
 
     fn allows(file: &[u8], token: &str, path: &str) -> bool {
         let url = Url::parse(&format!("http://a.test{path}")).unwrap();
-        RobotsRules::parse(file, false, token).allows(&url)
+        RobotsRules::parse(file, false, token, None).allows(&url)
     }
 
     #[test]
@@ -194,7 +190,7 @@ mod tests {
         use dolomedes_document::url::AsWritten as _;
 
         let file = b"User-agent: *\nDisallow: /a^b\nDisallow: /c%5ed$\nAllow: /a%5Eb/open\nDisallow: /*?q=^";
-        let rules = RobotsRules::parse(file, false, "bot");
+        let rules = RobotsRules::parse(file, false, "bot", None);
         let stored: Vec<_> = rules.patterns().map(|(allow, pattern)| (allow, pattern.as_bytes())).collect();
         let restored = RobotsRules::from_parts(&stored, None, Vec::new());
         assert_eq!(restored, rules);
@@ -268,7 +264,7 @@ mod tests {
 
     #[test]
     fn crawl_delay_is_that_of_the_agents_above_it() {
-        let delay = |file: &str| RobotsRules::parse(file.as_bytes(), false, "bot").crawl_delay();
+        let delay = |file: &str| RobotsRules::parse(file.as_bytes(), false, "bot", None).crawl_delay();
         for (file, expected) in [
             ("User-agent: bot\nCrawl-delay: 2.5\nDisallow:", Some(2500)),
             ("User-agent: x\nCrawl-delay: 9\n\nUser-agent: *\nDisallow: /a", None),
@@ -289,7 +285,7 @@ mod tests {
     fn sitemaps_are_found_anywhere() {
         let file = "Sitemap: http://a.test/1.xml\nUser-agent: x\nSitemap:https://b.test/2.xml.gz # two\nDisallow: /\n\
                     sitemap: /relative.xml\nsitemap: ftp://a.test/3.xml\nSiteMap : http://a.test/4.txt";
-        let rules = RobotsRules::parse(file.as_bytes(), false, "bot");
+        let rules = RobotsRules::parse(file.as_bytes(), false, "bot", None);
         let found: Vec<&str> = rules.sitemaps().iter().map(Url::as_str).collect();
         assert_eq!(found, ["http://a.test/1.xml", "https://b.test/2.xml.gz", "http://a.test/4.txt"]);
     }
@@ -311,8 +307,8 @@ mod tests {
 
         let cut = b"User-agent: *\nDisallow: /a\nDisallow: /";
         let url = Url::parse("http://a.test/b").unwrap();
-        assert!(RobotsRules::parse(cut, true, "bot").allows(&url));
-        assert!(!RobotsRules::parse(cut, false, "bot").allows(&url));
+        assert!(RobotsRules::parse(cut, true, "bot", None).allows(&url));
+        assert!(!RobotsRules::parse(cut, false, "bot", None).allows(&url));
     }
 
     #[test]
@@ -337,7 +333,7 @@ mod tests {
         #[test]
         fn any_bytes_parse(bytes in prop::collection::vec(any::<u8>(), 0..256), truncated: bool) {
             let url = Url::parse("http://a.test/x?y").unwrap();
-            let _ = RobotsRules::parse(&bytes, truncated, "bot").allows(&url);
+            let _ = RobotsRules::parse(&bytes, truncated, "bot", None).allows(&url);
         }
 
         #[test]
@@ -346,7 +342,7 @@ mod tests {
             path in "/[a-z/%.]{0,8}",
         ) {
             let body: String = lines.iter().map(|(key, value)| format!("{key}: {value}\n")).collect();
-            let rules = RobotsRules::parse(format!("user-agent: bot\n{body}").as_bytes(), false, "bot");
+            let rules = RobotsRules::parse(format!("user-agent: bot\n{body}").as_bytes(), false, "bot", None);
             let parts: Vec<_> = rules.patterns().map(|(allow, pattern)| (allow, pattern.as_bytes())).collect();
             let again = RobotsRules::from_parts(&parts, None, Vec::new());
             let url = Url::parse(&format!("http://a.test{path}")).unwrap();

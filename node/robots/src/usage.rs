@@ -131,7 +131,7 @@ mod tests {
             ("User-agent: *\nContent-Usage: train-ai=n\nUser-agent: ours\nAllow: /", false),
             ("User-agent: ours\nUser-agent: other\ncontent-usage : train-ai=n # all", true),
         ] {
-            let rules = RobotsRules::parse(file.as_bytes(), false, "ours").usage;
+            let rules = RobotsRules::parse(file.as_bytes(), false, "ours", None).usage;
             let usage = rules.of(&"http://a.test/a/b.pdf".parse().unwrap());
             assert_eq!(usage.reserves(&[Purpose::AiTrain], false), is_reserved, "{file}");
             assert_eq!(rules.encode().and_then(|it| UsageRules::decode(&it)).unwrap_or_default(), rules);

@@ -108,7 +108,7 @@ impl RobotsVerdict {
         };
         match answer {
             RobotsAnswer::Response { status: 200..=299, body, truncated } => {
-                settled(VerdictKind::Rules, RobotsRules::parse_at(body, truncated, &policy.token, url))
+                settled(VerdictKind::Rules, RobotsRules::parse(body, truncated, &policy.token, url))
             }
             RobotsAnswer::Response { status: 401 | 403, .. } if policy.forbidden_disallows => {
                 settled(VerdictKind::Forbidden, RobotsRules::default())

@@ -8,7 +8,7 @@ mod robots {
 }
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
-    let rules = robots::rules::RobotsRules::parse(data, data.len().is_multiple_of(2), "dolomedes");
+    let rules = robots::rules::RobotsRules::parse(data, data.len().is_multiple_of(2), "dolomedes", None);
     let mut url = url::Url::parse("http://a.test/robots.txt").unwrap();
     assert!(rules.allows(&url));
     assert!(rules.crawl_delay() <= Some(robots::rules::MAX_CRAWL_DELAY));

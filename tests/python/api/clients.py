@@ -44,8 +44,21 @@ def test_crawl_options():
     for guess in [html("Every path has this page"), Response(status=503)]:
         site.routes["/sitemap.xml"] = guess
         equal(crawl(server, site.url(), excludePaths=["^/a"]), ["/"])
-    moved = Site({"/manual/": redirect(other.url("/new", "other.test"))})
-    equal(crawl(server, moved.url("/manual/")), ["/deeper", "/new"])
+
+
+def test_a_section_that_has_moved_is_crawled_at_its_new_place():
+    server = serve()
+    cases = [
+        ("other.test", "/new", ["/new", "/new/child"]),
+        ("site.test", "/new", ["/new", "/new/child"]),
+        ("other.test", "/", ["/", "/beside", "/new/child"]),
+        ("other.test", "/index.html", ["/beside", "/index.html", "/new/child"]),
+        ("site.test", "/", ["/"]),
+    ]
+    for host, target, expected in cases:
+        site = Site({target: html(links("/beside", "/new/child")), **pages("/beside", "/new/child")})
+        site.routes["/manual/"] = redirect(site.url(target, host))
+        equal(crawl(server, site.url("/manual/", "site.test")), expected)
 
 
 def test_options_mean_what_the_reference_says():
@@ -136,8 +149,8 @@ def test_a_second_round_adds_only_what_has_changed():
     wait_for("the round", lambda: len(server.get(f"/v1/jobs/{job}/rounds")["rounds"]) == 2)
     server.finished(job)
     status = server.get(f"/v2/crawl/{job}")
-    found = [(page["metadata"]["url"], page["metadata"].get("change")) for page in status["data"]]
-    each_once(found, zip(site.urls("/", "/a", "/a", "/b"), [None, None, "changed", "new"]))
+    found = [(page["metadata"]["url"], page["metadata"].get("change", "")) for page in status["data"]]
+    each_once(found, zip(site.urls("/", "/gone", "/a", "/a", "/b"), ["", "", "", "changed", "new"]))
     contains(status["warning"], "has run again")
     equal(len(server.get(f"/v2/crawl/{job}/errors")["errors"]), 1)
     rounds = server.get(f"/v1/jobs/{job}/rounds")["rounds"]

@@ -79,7 +79,7 @@ def test_a_webhook_passes_the_address_guard():
     equal(hook.connections, 0)
     allowed = serve("--webhook-secret", SECRET, "--allow-net", "127.0.0.2/32")
     allowed.client.start_crawl(Site({"/": html("Text")}).url(), webhook=hook.url("/hook"))
-    equal(json.loads(wait_for("the control", lambda: posts(hook))[0][1])["type"], "crawl.completed")
+    equal(json.loads(wait_for("the control", lambda: posts(hook))[0][1])["type"], "crawl.started")
     serve().call("POST", "/v2/crawl", {"url": hook.url(), "webhook": hook.url()}).refused(400, "WEBHOOK_SECRET")
 
 

@@ -8,9 +8,6 @@ import pytest
 
 from kit import Cluster, dolomedes, wait_for
 
-# What an older release answers to an admin token, and to any other.
-OLD_NODE = [grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.PERMISSION_DENIED]
-
 
 def ask(node, *command, code=0):
     server = grpc.server(ThreadPoolExecutor(4), [node])
@@ -23,61 +20,38 @@ def ask(node, *command, code=0):
 
 
 class FailingNode(grpc.GenericRpcHandler):
-    """Predates DescribeJob. Answers the main calls with empty messages, and fails the others."""
+    """Answers Status with an empty message, and fails the other calls."""
 
     def __init__(self, code):
         self.code = code
 
     def service(self, details):
         def answer(_request, context):
-            if details.method.endswith("/DescribeJob"):
-                context.abort(self.code if self.code in OLD_NODE else OLD_NODE[0], "unknown call")
-            if details.method.rsplit("/", 1)[1] not in ("Status", "ShowJob"):
+            if not details.method.endswith("/Status"):
                 context.abort(self.code, "out of order")
             return b""
 
         return grpc.unary_unary_rpc_method_handler(answer)
 
 
-@pytest.mark.parametrize("code", [grpc.StatusCode.FAILED_PRECONDITION, grpc.StatusCode.UNAVAILABLE, *OLD_NODE])
-@pytest.mark.parametrize(
-    ("command", "subjects"),
-    [
-        (["cluster", "status"], ["which nodes are up", "the placement"]),
-        (["job", "show", "shop"], ["whether the result is complete", "the times of jobs", "the sinks and snapshots"]),
-    ],
-)
-def test_missing_details_are_a_warning_unless_the_node_is_old(code, command, subjects):
-    stderr = ask(FailingNode(code), *command).stderr
-    warned = [subject for subject in subjects if f"warning: cannot check {subject}: " in stderr]
-    assert warned == ([] if code in OLD_NODE else subjects), stderr
+@pytest.mark.parametrize("code", [grpc.StatusCode.FAILED_PRECONDITION, grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.PERMISSION_DENIED])
+def test_missing_details_are_a_warning(code):
+    stderr = ask(FailingNode(code), "cluster", "status").stderr
+    for subject in ["which nodes are up", "the placement"]:
+        assert f"warning: cannot check {subject}: " in stderr
 
 
 class IdleNode(grpc.GenericRpcHandler):
-    """Has a running job and does not work on it. It knows only the calls in `answers`."""
-
-    def __init__(self, answers):
-        self.answers = answers
+    """Has a running job and does not work on it. It knows only DescribeJob."""
 
     def service(self, details):
-        def answer(_request, context):
-            context.send_initial_metadata([("dolomedes-waiting", "full")])
-            return self.answers[method] if method == "Status" else self.answers.pop(method)
-
-        method = details.method.rsplit("/", 1)[1]
-        return grpc.unary_unary_rpc_method_handler(answer) if method in self.answers else None
+        # The state of a Job and the nodes of a JobView are field 2, and the ID of a node is field 1.
+        view = b"\x0a\x02\x10\x01\x12\x13\x08\x07\x12\x00\x22\x07waiting\x2a\x04full"
+        return grpc.unary_unary_rpc_method_handler(lambda *_: view) if details.method.endswith("/DescribeJob") else None
 
 
-@pytest.mark.parametrize(
-    "answers",
-    [
-        # The state of a Job and the nodes of a StatusReply or a JobView are field 2, and the ID of a node is field 1.
-        {"ShowJob": b"\x10\x01", "Status": b"\x12\x02\x08\x07", "JobOnNode": b""},
-        {"DescribeJob": b"\x0a\x02\x10\x01\x12\x13\x08\x07\x12\x00\x22\x07waiting\x2a\x04full"},
-    ],
-)
-def test_the_reason_for_an_idle_node_needs_no_further_call(answers):
-    assert "node 7: waiting: full" in ask(IdleNode(answers), "job", "show", "shop").stdout
+def test_the_reason_for_an_idle_node_needs_no_further_call():
+    assert "node 7: waiting: full" in ask(IdleNode(), "job", "show", "shop").stdout
 
 
 class NodeBeforeAnOutage(grpc.GenericRpcHandler):

@@ -79,15 +79,9 @@ pub use crate::{
         error_code::{ErrorCode, NotRequested},
         job::JobDirs,
         sign_in::is_sign_in_page,
-        task::{LeasedTask, MAX_HOPS, Task, TaskKind},
+        task::{LeasedTask, MAX_HOPS, Task},
     },
-    schedule::{
-        host_state::BlockedHost,
-        scheduler::{
-            ClaimPlan, HostId, HostScheduler, LEASE_TTL_MS, LeaseUpdate, Returned, SchedulerLimits, Start,
-        },
-        weight::WeightChange,
-    },
+    schedule::scheduler::{HostId, HostScheduler, LEASE_TTL_MS, Returned, SchedulerLimits, Start},
     stages::{
         s2_send::request::Requester,
         s3_judge::{

@@ -20,12 +20,32 @@ impl SeedDirectories {
         let next = self.0.range::<str, _>((Bound::Excluded(key.as_str()), Bound::Unbounded)).next();
         next.is_some_and(|next| next.starts_with(&key))
     }
+
+    /// The scope root of a section that has moved to `target`, if that is in the top directory of its host.
+    pub(crate) fn moved_section(&self, target: &Url) -> Option<Url> {
+        if directory(target) != "/" {
+            return None;
+        }
+        if target.path() != "/" && !target.path().contains('.') {
+            return below(target);
+        }
+
+        // Sites send a section that is gone to their own front page. Another host's is the section's new home.
+        let is_same_host = self.0.contains(&key(target)) || self.is_above_one(target);
+        if is_same_host { None } else { target.join("/?moved").ok() }
+    }
 }
 
 /// Whether the path of `url` is `path`, with or without a final slash, or lies below it.
 pub(crate) fn is_below(url: &Url, path: &str) -> bool {
     let rest = url.path().strip_prefix(path.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Whether a scope root replaces `--below-path`. That of a whole host does so only if it has the query that
+/// [`SeedDirectories::moved_section`] gives it.
+pub(crate) fn is_section(root: &Url) -> bool {
+    root.path() != "/" || root.query().is_some()
 }
 
 fn key(url: &Url) -> String {

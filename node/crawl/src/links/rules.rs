@@ -70,7 +70,7 @@ pub(crate) struct LinkRules {
     pub retired: Arc<Retired>,
     /// Present with `--fold-twins`.
     seed_origins: Option<SeedOrigins>,
-    /// Present with `--scope prefix`.
+    /// Present with `--scope prefix` or `--below-path`.
     seed_directories: Option<SeedDirectories>,
     /// The host keys of the seeds that are front pages.
     front_pages: std::collections::HashSet<String>,
@@ -175,7 +175,8 @@ impl LinkRules {
             streamed_sites: Sites::new(job.scope, hash_seed),
             retired: Arc::new(Retired::new(job.scope, &job.history.retired, &job.seeds)),
             seed_origins: job.fold_twins.then(|| SeedOrigins::new(&job.seeds)),
-            seed_directories: (job.scope == ScopeKind::Prefix).then(|| SeedDirectories::new(&job.seeds)),
+            seed_directories: (job.scope == ScopeKind::Prefix || config.run.reach.below_path.is_some())
+                .then(|| SeedDirectories::new(&job.seeds)),
             front_pages: (job
                 .seeds
                 .iter()
@@ -329,9 +330,19 @@ impl LinkRules {
         (origin.origin() != url.origin()).then(|| canonical::join(url, "./", &self.canonical).ok()).flatten()
     }
 
+    /// The scope root of a seed that has redirected from `--below-path` to the top directory of a host.
+    fn moved_section(&self, work: &LeasedTask) -> Option<Url> {
+        let path = self.reach.below_path.as_ref()?;
+        if work.task.via.is_empty() || prefix::is_below(&work.url, path) {
+            return None;
+        }
+        self.seed_directories.as_ref()?.moved_section(&work.url)
+    }
+
     /// Whether `work` is the target of a seed's redirect, and its directory would widen `--scope prefix`.
     fn would_widen_prefix(&self, work: &LeasedTask) -> bool {
-        !work.task.via.is_empty()
+        self.scope_kind == ScopeKind::Prefix
+            && !work.task.via.is_empty()
             && self.seed_directories.as_ref().is_some_and(|seeds| seeds.is_above_one(&work.url))
             && self.own_root(&work.url).is_some()
     }

@@ -1,6 +1,6 @@
 //! The time that `check` may lose to a host of another site, whose trouble is not the user's to wait for. A pure core.
 
-use std::{fmt::Debug, num::NonZeroUsize, panic::AssertUnwindSafe, sync::Arc};
+use std::{fmt::Debug, num::NonZeroUsize, sync::Arc};
 
 use lru::LruCache;
 use xxhash_rust::xxh3::xxh3_64;
@@ -23,7 +23,7 @@ pub(crate) trait OwnSites: Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct OutsideHosts {
     /// The wrapper keeps the scheduler's public auto traits. The sites are only read.
-    own: AssertUnwindSafe<Arc<dyn OwnSites>>,
+    own: Arc<dyn OwnSites>,
     /// By the hash of the host's key.
     hosts: LruCache<u64, Account>,
 }
@@ -56,7 +56,7 @@ impl Account {
 
 impl OutsideHosts {
     pub(crate) fn new(own: Arc<dyn OwnSites>) -> Self {
-        Self { own: AssertUnwindSafe(own), hosts: LruCache::sparse(MAX_HOSTS) }
+        Self { own, hosts: LruCache::sparse(MAX_HOSTS) }
     }
 
     /// Notes a request for `work`, or for its robots.txt.

@@ -16,17 +16,11 @@ use crate::url::{AsWritten as _, parse_as_written_with};
 /// The maximum length of a resolved URL in bytes. Longer ones are dropped and counted.
 pub const MAX_URL: usize = 8 * 1024;
 
-/// Counts of the dropped references, by reason.
+/// Counts of the dropped references that a user may ask about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResolveCounts {
-    /// Repeats of a reference on the same page.
-    pub repeated: usize,
-    /// References to the document itself (`#top`, empty).
-    pub same_document: usize,
     /// Of a scheme that is not HTTP, such as `mailto:`.
     pub other_scheme: usize,
-    /// Not parsable as a URL.
-    pub invalid: usize,
     /// Longer than [`MAX_URL`].
     pub too_long: usize,
 }
@@ -54,7 +48,7 @@ struct Entry {
 pub struct ResolvedLinks {
     /// The base URL.
     pub base: Url,
-    /// Counts of the dropped references, by reason.
+    /// Counts of the dropped references that a user may ask about.
     pub counts: ResolveCounts,
     text: String,
     entries: Vec<Entry>,
@@ -122,7 +116,6 @@ pub fn resolve(page: &PageScan<'_>, document: &Url, encoding: &'static Encoding)
             None => (href.as_ref(), href.as_ref()),
         };
         if href.is_empty() && base_is_document {
-            counts.same_document += 1;
             continue;
         }
         if has_other_scheme(href) {
@@ -131,7 +124,6 @@ pub fn resolve(page: &PageScan<'_>, document: &Url, encoding: &'static Encoding)
         }
         let slot = match known.entry(href) {
             std::collections::hash_map::Entry::Occupied(slot) => {
-                counts.repeated += 1;
                 if let Some(entry) = slot.get().and_then(|at| entries.get_mut(at)) {
                     merge(entry, *kind, *rel);
                 }
@@ -149,10 +141,7 @@ pub fn resolve(page: &PageScan<'_>, document: &Url, encoding: &'static Encoding)
                     counts.other_scheme += 1;
                     continue;
                 }
-                Err(_) => {
-                    counts.invalid += 1;
-                    continue;
-                }
+                Err(_) => continue,
             }
         }
         if text.len() - start > MAX_URL {

@@ -14,7 +14,6 @@ use super::{
 };
 use crate::{
     health::{Monitor, explain_outage},
-    results::copies::Copies,
     scaling::Policy,
     service::{Feeds, Tokens},
     snapshot::Snapshotter,
@@ -60,7 +59,7 @@ impl Api {
             v1::checkpoints_server::CheckpointsServer<_> = registry::CheckpointService { api: api(), feeds: feeds.clone() },
                 Read [GetCheckpoint CheckpointHistory WatchCheckpoints], Write [SetCheckpoint];
             v1::cluster_server::ClusterServer<_> = cluster::ClusterService(api()), Read [Status];
-            v1::copies_server::CopiesServer<_> = Copies::new(self.store.clone()),
+            v1::copies_server::CopiesServer<_> = self.store.copies(),
                 Read [ListCopies ListStored ReadPart];
             v1::explain_server::ExplainServer<_> = jobs::explain::ExplainService::new(api()),
                 Read [Why SearchNode];

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, thread::JoinHandle};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use dolomedes_storage::spool::{Spool, SpoolOptions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -208,12 +208,10 @@ impl Outputs {
         let synced = self.progress.sync_files();
         self.progress.lock().is_finished = is_finished && synced.is_ok();
         stop(&mut self.threads.lock()[FILES..=FILES]);
-        synced?;
+        // Completing the files may have failed too.
+        synced.and(self.progress.wait_for_files(0))?;
 
         let mut shared = self.progress.lock();
-        if let Some(failure) = &shared.sinks[FILES].failure {
-            bail!("{failure}");
-        }
         shared.files_closed = shared.sinks[FILES].committed == shared.spool.synced_upto();
         Ok(())
     }

@@ -62,7 +62,7 @@ impl<'a> Source<'a> {
         let root = if task.is_seed() && rules.would_widen_prefix(work) {
             prefix::below(url)
         } else if task.is_seed() {
-            rules.own_root(url).or_else(|| rules.moved_root(url))
+            rules.moved_section(work).or_else(|| rules.own_root(url)).or_else(|| rules.moved_root(url))
         } else {
             task.scope_root().and_then(|root| Url::parse_as_written(root).ok())
         };
@@ -131,8 +131,10 @@ impl<'a> Source<'a> {
             return verdict;
         };
         // A seed that has moved takes the path with it.
-        let is_moved =
-            self.root.as_ref().is_some_and(|root| root.path() != "/" && prefix::is_below(url, root.path()));
+        let is_moved = self
+            .root
+            .as_ref()
+            .is_some_and(|root| prefix::is_section(root) && prefix::is_below(url, root.path()));
         if is_moved || prefix::is_below(url, path) { verdict } else { Verdict::Out(OutReason::Prefix) }
     }
 

@@ -49,12 +49,6 @@ pub(crate) struct Copies {
     store: Arc<Store>,
 }
 
-impl Copies {
-    pub(crate) fn new(store: Arc<Store>) -> Self {
-        Self { jobs: store.jobs.clone(), store }
-    }
-}
-
 /// What a node remembers about copies. All of it can be rebuilt.
 pub(crate) struct State {
     /// Held while records change.
@@ -110,13 +104,13 @@ impl State {
 
 impl Store {
     pub(crate) fn copies(self: &Arc<Self>) -> Copies {
-        Copies::new(self.clone())
+        Copies { jobs: self.jobs.clone(), store: self.clone() }
     }
 }
 
 /// Runs until the node stops.
 pub(crate) async fn run(store: Arc<Store>) {
-    let copies = Copies::new(store);
+    let copies = store.copies();
     let work = async {
         tokio::join!(
             copies.control(),

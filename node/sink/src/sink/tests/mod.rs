@@ -150,8 +150,7 @@ fn exchange(url: &str, number: u64, status: u16, headers: &HeaderMap, body: &[u8
 fn response_head(status: u16, headers: &HeaderMap) -> Bytes {
     let mut head = format!("HTTP/1.1 {status} Reason\r\n").into_bytes();
     for (name, value) in headers {
-        let prefix = if name == "transfer-encoding" { "x-archive-orig-" } else { "" };
-        head.extend([format!("{prefix}{name}: ").as_bytes(), value.as_bytes(), b"\r\n"].concat());
+        head.extend([format!("{name}: ").as_bytes(), value.as_bytes(), b"\r\n"].concat());
     }
     [&head[..], b"\r\n"].concat().into()
 }
