@@ -6,9 +6,7 @@ use bytes::Bytes;
 use dolomedes_netproto::peer::identity::{ClusterCa, NodeKey, fingerprint_of};
 use dolomedes_netproto::peer::{Lane, Member, Security, Transport};
 use dolomedes_netproto::wire::v1::{StatusRequest, cluster_client::ClusterClient};
-use dolomedes_netproto::wire::{
-    Access, Client, ClientError, ClientOptions, NodeAccess, Token, TokenKind, node_channel,
-};
+use dolomedes_netproto::wire::{Access, Client, ClientError, ClientOptions, NodeAccess, Token, TokenKind};
 use tonic::Code;
 
 use crate::peer_support::{CLUSTER, Node, client, member, soon};
@@ -102,8 +100,8 @@ async fn either_end_closes_an_open_connection_when_it_distrusts_the_ca() {
         let server = Node::start(member(2), ends[1].clone()).await;
         let (address, timeout) = (server.address.to_string(), Duration::from_secs(30));
         let peer = client(member(1), ends[0].clone());
-        peer.set_address(2, address.clone());
-        let api = ClusterClient::new(node_channel(&address, member(2), &ends[0], timeout).unwrap());
+        peer.set_address(2, address);
+        let api = ClusterClient::new(peer.api_channel(2).unwrap());
         let reached = || async {
             let called = peer.call(2, Lane::Control, Bytes::from_static(b"hello"), timeout).await;
             let asked = api.clone().status(StatusRequest::default()).await;

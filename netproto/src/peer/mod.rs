@@ -21,6 +21,7 @@ mod reconnect;
 pub(crate) mod security;
 mod server;
 mod service;
+mod signatures;
 mod socket;
 pub(crate) mod stall;
 mod status;

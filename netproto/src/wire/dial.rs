@@ -79,12 +79,7 @@ pub(super) fn channel(path: Arc<Path>, tls: Option<Arc<ClientConfig>>, timeout: 
     dial(Arc::new(move || path.clone()), tls.map(|config| Tls { config, name, node: None }), timeout)
 }
 
-/// A channel to another node's API, authenticated as this node. `None` if the address is malformed.
-pub fn node_channel(address: &str, to: Member, security: &Security, timeout: Duration) -> Option<Channel> {
-    let path = path_to(address)?;
-    to_node(Arc::new(move || path.clone()), to, security, timeout)
-}
-
+/// A channel to another node's API, authenticated as this node.
 pub(crate) fn to_node(
     path: PathSource,
     to: Member,

@@ -24,7 +24,7 @@ mod token;
 pub use access::{Access, CALLING_NODE, Credentials, NodeAccess};
 pub use client::{Client, ClientError, ClientOptions, Connection, LEADER};
 pub use deliveries::{Deliveries, DeliveryOptions};
-pub use dial::{may_have_happened, node_channel};
+pub use dial::may_have_happened;
 pub use generated::{ext::v1 as ext, v1};
 pub use operations::Operation;
 pub use producer::{Producer, ProducerOptions};

@@ -243,23 +243,29 @@ fn open_read_only(
     Ok(Box::new(Frozen { db: db.map_err(|error| translate(dir, error))?, dir: dir.to_owned() }))
 }
 
-impl Reader for RocksEngine {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.view().get(family, key)
-    }
+/// Implements `Reader` for databases that have a `view()`.
+macro_rules! read_through_view {
+    ($($database:ty),*) => {$(
+        impl Reader for $database {
+            fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>> {
+                self.view().get(family, key)
+            }
 
-    fn get_many(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>> {
-        self.view().get_many(family, keys)
-    }
+            fn get_many(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>> {
+                self.view().get_many(family, keys)
+            }
 
-    fn scan(&self, family: Family, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<()> {
-        self.view().scan(family, from, to, visit)
-    }
+            fn scan(&self, family: Family, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<()> {
+                self.view().scan(family, from, to, visit)
+            }
 
-    fn scan_back(&self, family: Family, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<()> {
-        self.view().scan_back(family, from, to, visit)
-    }
+            fn scan_back(&self, family: Family, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<()> {
+                self.view().scan_back(family, from, to, visit)
+            }
+        }
+    )*};
 }
+read_through_view!(RocksEngine, Frozen);
 
 impl Engine for RocksEngine {
     fn write(&self, batch: Batch, durability: Durability) -> Result<()> {
@@ -347,24 +353,6 @@ struct Frozen {
 impl Frozen {
     fn view(&self) -> View<'_> {
         View { db: &self.db, dir: &self.dir, snapshot: None }
-    }
-}
-
-impl Reader for Frozen {
-    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.view().get(family, key)
-    }
-
-    fn get_many(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>> {
-        self.view().get_many(family, keys)
-    }
-
-    fn scan(&self, family: Family, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<()> {
-        self.view().scan(family, from, to, visit)
-    }
-
-    fn scan_back(&self, family: Family, from: &[u8], to: &[u8], visit: Visit<'_>) -> Result<()> {
-        self.view().scan_back(family, from, to, visit)
     }
 }
 

@@ -1,8 +1,9 @@
 //! A site's request log. Politeness tests use it, because politeness is defined by what the server sees.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::reply::Request;
 
@@ -52,13 +53,9 @@ pub struct RequestLog {
 pub(crate) struct LogIndex(usize);
 
 impl RequestLog {
-    fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap()
-    }
-
     /// Logs a request and counts the visit.
     pub(crate) fn arrived(&self, request: &mut Request) -> LogIndex {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         let visits = entries.visits.entry((request.host.clone(), request.path.clone())).or_insert(0);
         *visits += 1;
         request.visit = *visits;
@@ -77,7 +74,7 @@ impl RequestLog {
 
     /// Records the end of a response. Later calls are ignored.
     pub(crate) fn answered(&self, ticket: LogIndex) {
-        let mut entries = self.lock();
+        let mut entries = self.entries.lock();
         if let Some(seen) = entries.seen.get_mut(ticket.0) {
             seen.until.get_or_insert_with(Instant::now);
         }
@@ -85,12 +82,12 @@ impl RequestLog {
 
     /// A copy of everything so far.
     pub fn all(&self) -> Vec<Seen> {
-        self.lock().seen.clone()
+        self.entries.lock().seen.clone()
     }
 
     /// How many requests there were.
     pub fn len(&self) -> usize {
-        self.lock().seen.len()
+        self.entries.lock().seen.len()
     }
 
     /// Whether there was none.
@@ -100,22 +97,28 @@ impl RequestLog {
 
     /// The requests to one host.
     pub fn of(&self, host: &str) -> Vec<Seen> {
-        self.lock().seen.iter().filter(|seen| seen.host == host).cloned().collect()
+        self.entries.lock().seen.iter().filter(|seen| seen.host == host).cloned().collect()
     }
 
     /// How often a path of a host was requested.
     pub fn hits(&self, host: &str, path: &str) -> usize {
-        self.lock().seen.iter().filter(|seen| seen.host == host && seen.path == path).count()
+        self.entries.lock().seen.iter().filter(|seen| seen.host == host && seen.path == path).count()
     }
 
     /// Requests to a host, excluding robots.txt.
     pub fn pages(&self, host: &str) -> usize {
-        self.lock().seen.iter().filter(|seen| seen.host == host && !seen.is_robots()).count()
+        self.entries.lock().seen.iter().filter(|seen| seen.host == host && !seen.is_robots()).count()
     }
 
     /// The distinct paths requested from a host.
     pub fn paths(&self, host: &str) -> BTreeSet<String> {
-        self.lock().seen.iter().filter(|seen| seen.host == host).map(|seen| seen.path.clone()).collect()
+        self.entries
+            .lock()
+            .seen
+            .iter()
+            .filter(|seen| seen.host == host)
+            .map(|seen| seen.path.clone())
+            .collect()
     }
 
     /// The shortest gap between the arrivals of two requests to a host, robots.txt included; `None` with fewer than two.
@@ -153,7 +156,7 @@ impl RequestLog {
     /// URLs that were requested more than once, with their counts, excluding robots.txt.
     pub fn repeats(&self) -> BTreeMap<String, usize> {
         let mut counts = BTreeMap::new();
-        for seen in self.lock().seen.iter().filter(|seen| !seen.is_robots()) {
+        for seen in self.entries.lock().seen.iter().filter(|seen| !seen.is_robots()) {
             *counts.entry(seen.url.clone()).or_insert(0) += 1;
         }
         counts.retain(|_, count| *count > 1);
@@ -174,7 +177,7 @@ mod tests {
         let start = Instant::now();
         let log = RequestLog::default();
         for (n, (from, to)) in entries.iter().enumerate() {
-            log.lock().seen.push(Seen {
+            log.entries.lock().seen.push(Seen {
                 at: start + Duration::from_millis(*from),
                 until: Some(start + Duration::from_millis(*to)),
                 host: "a.test".into(),

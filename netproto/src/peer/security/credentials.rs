@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    DistinguishedName, Error, RootCertStore, SignatureScheme,
     client::{
         ResolvesClientCert, WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{ServerCertVerified, ServerCertVerifier},
     },
-    crypto::CryptoProvider,
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::{
         ClientHello, ResolvesServerCert, WebPkiClientVerifier,
@@ -20,7 +20,7 @@ use rustls::{
 };
 
 use super::{SecurityError, epoch::Epoch, tls};
-use crate::peer::identity::NodeIdentity;
+use crate::peer::{identity::NodeIdentity, signatures::verify_signatures};
 
 /// One set of credentials.
 #[derive(Debug)]
@@ -30,6 +30,7 @@ pub(super) struct Credentials {
     clients: Arc<dyn ClientCertVerifier>,
     as_server: Arc<CertifiedKey>,
     as_client: Arc<CertifiedKey>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Credentials {
@@ -60,6 +61,7 @@ impl Credentials {
                 .map_err(tls)?,
             as_server: Arc::new(CertifiedKey::new(chain, Arc::clone(&as_client.key))),
             as_client,
+            algorithms: provider.signature_verification_algorithms,
         })
     }
 }
@@ -93,6 +95,10 @@ impl Current {
 
     fn get(&self) -> Arc<Credentials> {
         Arc::clone(&self.0.read().0)
+    }
+
+    fn algorithms(&self) -> WebPkiSupportedAlgorithms {
+        self.get().algorithms
     }
 
     pub(super) fn epoch(&self) -> Epoch {
@@ -137,27 +143,7 @@ impl ServerCertVerifier for Current {
         self.get().servers.verify_server_cert(end_entity, &[], server_name, ocsp_response, now)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.get().servers.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.get().servers.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.get().servers.supported_verify_schemes()
-    }
+    verify_signatures!();
 }
 
 impl ClientCertVerifier for Current {
@@ -178,25 +164,5 @@ impl ClientCertVerifier for Current {
         self.get().clients.verify_client_cert(end_entity, &[], now)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.get().clients.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.get().clients.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.get().clients.supported_verify_schemes()
-    }
+    verify_signatures!();
 }

@@ -333,10 +333,8 @@ impl LinkRules {
     /// The scope root of a seed that has redirected from `--below-path` to the top directory of a host.
     fn moved_section(&self, work: &LeasedTask) -> Option<Url> {
         let path = self.reach.below_path.as_ref()?;
-        if work.task.via.is_empty() || prefix::is_below(&work.url, path) {
-            return None;
-        }
-        self.seed_directories.as_ref()?.moved_section(&work.url)
+        let has_left = !work.task.via.is_empty() && !prefix::is_below(&work.url, path);
+        self.seed_directories.as_ref().filter(|_| has_left)?.moved_section(&work.url)
     }
 
     /// Whether `work` is the target of a seed's redirect, and its directory would widen `--scope prefix`.

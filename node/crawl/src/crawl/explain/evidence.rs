@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use dolomedes_document::url::AsWritten as _;
-use dolomedes_results::{Lines, PAGES_FILE, Record};
+use dolomedes_results::{Lines, Record};
 use dolomedes_sink::{part::split_kept, record::SkippedLink, sink::SkipLog};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -22,13 +22,8 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// Searches one node's files of a job for the canonical `url`. `sinks` is the directory of committed offsets.
-    pub fn search(sinks: &Path, out: &Path, url: &str) -> anyhow::Result<Self> {
-        Self::search_files(sinks, &[(out.join(PAGES_FILE), 0)], url)
-    }
-
-    /// The same for the records in these files, each from an offset.
-    pub fn search_files(sinks: &Path, records: &[(PathBuf, u64)], url: &str) -> anyhow::Result<Self> {
+    /// Searches one node's `records`, each from an offset, for the canonical `url`. `sinks` has the committed offsets.
+    pub fn search(sinks: &Path, records: &[(PathBuf, u64)], url: &str) -> anyhow::Result<Self> {
         let mut found = Self::default();
         for (path, offset) in records {
             each_line(path, *offset, url, "", |line| {

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use dolomedes_raft::embedded::Embedded;
+use dolomedes_results::PAGES_FILE;
 use dolomedes_storage::directory::DataDir;
 use url::Url;
 
@@ -37,8 +38,9 @@ pub fn in_data_dir(data_dir: &Path, out: Option<&Path>, url: &Url) -> anyhow::Re
     };
     let (facts, stored_out) = (1..ATTEMPTS).find_map(|_| read().ok()).map_or_else(read, Ok)?;
     let out = out.unwrap_or(&stored_out);
-    let mut evidence = Evidence::search(&data_dir.join("sinks"), out, facts.url.as_str())?;
-    if !out.join(dolomedes_results::PAGES_FILE).exists() {
+    let mut evidence =
+        Evidence::search(&data_dir.join("sinks"), &[(out.join(PAGES_FILE), 0)], facts.url.as_str())?;
+    if !out.join(PAGES_FILE).exists() {
         evidence
             .gaps
             .push(format!("`{}` has no records; if the output was moved, pass --out", out.display()));

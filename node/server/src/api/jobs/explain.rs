@@ -51,7 +51,7 @@ impl Explain for ExplainService {
             let search = move || {
                 let (_turn, mut found) = (turn, Evidence::default());
                 for dir in dirs {
-                    found.merge(Evidence::search_files(
+                    found.merge(Evidence::search(
                         &dir.join("sinks"),
                         &dolomedes_sink::part::Disk(dir).page_files()?,
                         &url,
