@@ -150,7 +150,7 @@ def test_a_second_round_adds_only_what_has_changed():
     server.finished(job)
     status = server.get(f"/v2/crawl/{job}")
     found = [(page["metadata"]["url"], page["metadata"].get("change", "")) for page in status["data"]]
-    each_once(found, zip(site.urls("/", "/gone", "/a", "/a", "/b"), ["", "", "", "changed", "new"]))
+    each_once(found, zip(site.urls("/", "/a", "/a", "/b", "/gone", "/gone"), ["", "", "changed", "new", "", "gone"]))
     contains(status["warning"], "has run again")
     equal(len(server.get(f"/v2/crawl/{job}/errors")["errors"]), 1)
     rounds = server.get(f"/v1/jobs/{job}/rounds")["rounds"]
