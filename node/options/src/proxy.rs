@@ -1,13 +1,14 @@
 //! The address of a proxy, as a URL or as sellers list it.
 
+use hyper_util::client::proxy::matcher::Matcher;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use url::Url;
+use url::{Host, Url};
 
 /// What [`parse`] takes, for an error message.
 pub const FORMS: &str = "an http, https or socks5h URL, or HOST:PORT:USER:PASSWORD";
 
 /// The environment variables that name a proxy.
-pub const VARIABLES: [&str; 6] =
+const VARIABLES: [&str; 6] =
     ["https_proxy", "HTTPS_PROXY", "http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
 
 /// The value of an environment variable, unless it is blank.
@@ -21,13 +22,9 @@ pub fn argument(text: &str) -> Result<String, String> {
 }
 
 fn from_variables(get: impl Fn(&str) -> Option<String>) -> Result<String, String> {
-    let mut found = VARIABLES.into_iter().filter_map(|name| {
-        let text = get(name)?;
-        // As for curl, the scheme is optional.
-        let url =
-            parse(&text).or_else(|| (!text.contains("://")).then(|| parse(&format!("http://{text}")))?);
-        Some(url.map(|url| (name, url)).ok_or_else(|| format!("{name} must be {FORMS}")))
-    });
+    let mut found = VARIABLES
+        .into_iter()
+        .filter_map(|name| Some(parse_variable(name, &get(name)?).map(|url| (name, url))));
     let (name, url) = found.next().ok_or("none of HTTPS_PROXY, HTTP_PROXY and ALL_PROXY is set")??;
     for other in found {
         let (other, other_url) = other?;
@@ -38,6 +35,58 @@ fn from_variables(get: impl Fn(&str) -> Option<String>) -> Result<String, String
         }
     }
     Ok(url.into())
+}
+
+fn parse_variable(name: &str, text: &str) -> Result<Url, String> {
+    // As for curl, the scheme is optional. Names are always left to the proxy.
+    let url = match text.split_once("://") {
+        Some(("socks5", rest)) => parse(&format!("socks5h://{rest}")),
+        Some(_) => parse(text),
+        None => parse(text).or_else(|| parse(&format!("http://{text}"))),
+    };
+    url.ok_or_else(|| format!("{name} must be {FORMS}"))
+}
+
+/// The proxies that the environment names for requests without `--proxy`.
+#[derive(Debug)]
+pub struct ProxyVariables {
+    http: Option<Url>,
+    https: Option<Url>,
+    /// Intercepts every URL that `NO_PROXY` does not exempt.
+    proxied: Matcher,
+}
+
+impl ProxyVariables {
+    /// `None` if `get` finds no proxy.
+    pub fn read(get: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
+        let first = |names: [&str; 4]| {
+            names.into_iter().find_map(|name| Some(parse_variable(name, &get(name)?))).transpose()
+        };
+        let http = first(["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"])?;
+        let https = first(["https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"])?;
+        if http.is_none() && https.is_none() {
+            return Ok(None);
+        }
+
+        let exempt = get("no_proxy").or_else(|| get("NO_PROXY")).unwrap_or_default();
+        let proxied = Matcher::builder().all("http://proxy.invalid").no(exempt).build_lossy();
+        Ok(Some(Self { http, https, proxied }))
+    }
+
+    /// `None` for a direct request.
+    pub fn proxy_for(&self, url: &Url) -> Option<&Url> {
+        // A proxy would take these for itself.
+        let is_this_machine = match url.host()? {
+            Host::Domain(name) => name == "localhost",
+            Host::Ipv4(address) => address.is_loopback(),
+            Host::Ipv6(address) => address.is_loopback(),
+        };
+        let origin = url.origin().ascii_serialization().parse();
+        if is_this_machine || origin.is_ok_and(|origin| self.proxied.intercept(&origin).is_none()) {
+            return None;
+        }
+        if url.scheme() == "https" { self.https.as_ref() } else { self.http.as_ref() }
+    }
 }
 
 /// Splits `[SCHEME://]HOST:PORT:LOGIN` before the login's colon.
@@ -76,6 +125,31 @@ pub fn parse(text: &str) -> Option<Url> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn variables_choose_a_proxy_for_each_url() {
+        let set = [
+            ("http_proxy", "plain.test:1"),
+            ("HTTP_PROXY", "unused.test:1"),
+            ("ALL_PROXY", "socks5://any.test:1"),
+            ("NO_PROXY", "near.test, 10.0.0.0/8"),
+        ];
+        let get = |name: &str| set.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
+        let variables = ProxyVariables::read(get).unwrap().unwrap();
+        for (url, expected) in [
+            ("http://far.test/a b", Some("http://plain.test:1/")),
+            ("https://far.test/", Some("socks5h://any.test:1")),
+            ("https://notnear.test/", Some("socks5h://any.test:1")),
+            ("https://www.near.test:8443/", None),
+            ("http://10.1.2.3/", None),
+            ("http://localhost:3000/", None),
+            ("http://[::1]/", None),
+        ] {
+            assert_eq!(variables.proxy_for(&url.parse().unwrap()).map(Url::as_str), expected, "{url}");
+        }
+        assert!(ProxyVariables::read(|_| None).unwrap().is_none());
+        assert!(ProxyVariables::read(|_| Some("ftp://a.test".into())).is_err());
+    }
     use crate::redact;
 
     #[test]

@@ -37,6 +37,22 @@ pub fn url_and_query(text: &str) -> String {
     format!("{before}?{}", query.split('&').map(mask).collect::<Vec<_>>().join("&"))
 }
 
+/// Applies [`url_and_query`] to each HTTP URL in a text.
+pub fn urls_in(mut text: &str) -> String {
+    let mut masked = String::new();
+    while let Some(start) = text.find("http") {
+        let (before, rest) = text.split_at(start);
+        masked += before;
+
+        let is_url = rest.starts_with("http://") || rest.starts_with("https://");
+        let is_end = |c: char| c.is_whitespace() || "\"<>`".contains(c);
+        let end = if is_url { rest.find(is_end).unwrap_or(rest.len()) } else { "http".len() };
+        masked += &url_and_query(&rest[..end]);
+        text = &rest[end..];
+    }
+    masked + text
+}
+
 /// Makes malformed input safe to quote: no credentials, no control characters, bounded length.
 pub fn excerpt(text: &str) -> String {
     let masked = mask(text);

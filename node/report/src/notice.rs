@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_netproto::wire::v1::ShortfallList;
-use dolomedes_options::options::NotifyOn;
+use dolomedes_options::{options::NotifyOn, redact};
 use dolomedes_results::record::Change;
 use serde_json::{Value, json};
 
@@ -106,12 +106,12 @@ impl Notice<'_> {
                 "{} {}: {}{example}",
                 shortfall.count,
                 shortfall.kind,
-                shortfall.cause.replace('`', "")
+                redact::urls_in(&shortfall.cause).replace('`', "")
             ));
         }
         lines.extend(changes.first.iter().map(describe));
         let text = text_of(&lines, changes.counts.values().sum::<u64>() > changes.first.len() as u64);
-        Some(json!({
+        let mut message = json!({
             "id": format!("{:032x}", dolomedes_results::page_key(&format!("{} {}", self.name, self.stamp))),
             "name": self.name,
             "complete": is_complete,
@@ -123,7 +123,19 @@ impl Notice<'_> {
             "mrkdwn": false,
             "allowed_mentions": {"parse": []},
             "flags": SUPPRESS_EMBEDS,
-        }))
+        });
+        mask_urls(&mut message);
+        Some(message)
+    }
+}
+
+/// Masks the secrets in every URL of a message, wherever it stands.
+fn mask_urls(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = redact::urls_in(text),
+        Value::Array(values) => values.iter_mut().for_each(mask_urls),
+        Value::Object(members) => members.values_mut().for_each(mask_urls),
+        _ => {}
     }
 }
 
@@ -163,7 +175,8 @@ fn text_of(lines: &[String], mut has_more: bool) -> String {
 }
 
 fn path_of(url: &str) -> String {
-    url::Url::parse_as_written(url).map_or(String::new(), |url| shorten(&url[url::Position::BeforePath..]))
+    url::Url::parse_as_written(&redact::url_and_query(url))
+        .map_or(String::new(), |url| shorten(&url[url::Position::BeforePath..]))
 }
 
 fn shorten(text: &str) -> String {
@@ -173,7 +186,7 @@ fn shorten(text: &str) -> String {
 }
 
 fn show(value: &Value) -> String {
-    shorten(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    shorten(&redact::urls_in(&value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
 }
 
 /// As in `changed Oak desk: price 349 → 319`.

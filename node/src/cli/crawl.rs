@@ -85,12 +85,12 @@ pub(super) fn run(
     }
     handlers.install().map_err(Usage)?;
     super::paths::refuse(&options.urls)?;
-    super::proxy_variables::warn(&options.job.network);
     if let Some(name) = name {
         options.out = Some(name.out());
         options.data_dir = Some(name.data_dir());
     }
     let mut config = config::resolve::resolve_with_requests(options, requests).map_err(Usage)?;
+    super::proxy_variables::follow(&mut config.network).map_err(Usage)?;
     if only_prunes {
         return prune(&config).map(|()| Exit::Done);
     }

@@ -44,8 +44,7 @@ pub(super) struct FetchArgs {
 pub(super) fn run(args: FetchArgs) -> anyhow::Result<Exit> {
     super::paths::refuse(std::slice::from_ref(&args.url))?;
     let url = config::resolve::seed(&args.url).map_err(Usage)?;
-    super::proxy_variables::warn(&args.network);
-    let network = config::resolve::network(&args.network).map_err(Usage)?;
+    let network = super::proxy_variables::network(&args.network)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut render =
         RenderConfig::resolve(&args.rendering, args.screenshot.is_some(), None).map_err(Usage)?;

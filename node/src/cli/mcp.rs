@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, bail};
+use dolomedes_web::RelayTarget;
 use serde_json::{Value, json};
 use tokio::{
     net::TcpStream,
@@ -36,7 +37,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Server {
     address: String,
-    token: Option<String>,
+    target: RelayTarget,
     /// That of the protocol, after a handshake.
     version: OnceLock<String>,
     /// The one that this process has started.
@@ -86,7 +87,7 @@ impl Server {
         };
         let relayed = async {
             let version = self.version.get().map(String::as_str);
-            dolomedes_web::relay(self.connect().await?, self.token.as_deref(), version, &message).await
+            dolomedes_web::relay(self.connect().await?, &self.target, version, &message).await
         };
         match relayed.await {
             Ok(replies) => {
@@ -105,7 +106,7 @@ impl Server {
 
 /// With this command's own flags.
 fn start_server() -> anyhow::Result<Supervised> {
-    let mut arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let mut arguments: Vec<_> = super::arguments::GIVEN.iter().skip(1).cloned().collect();
     arguments.iter_mut().find(|it| *it == "mcp").into_iter().for_each(|it| *it = "serve".into());
     let mut command = Command::new("/proc/self/exe");
     command.arg0("dolomedes").args(arguments).stdin(Stdio::null()).stdout(Stdio::null());
@@ -182,9 +183,10 @@ pub(super) fn run(args: &ServeArgs) -> anyhow::Result<Exit> {
         .into());
     }
     let token = std::env::var("DOLOMEDES_TOKEN").ok();
+    let data_dir = args.chosen_data_dir().map(std::path::absolute).transpose()?;
     let server = Arc::new(Server {
         address: address.to_owned(),
-        token,
+        target: RelayTarget { token, data_dir },
         version: OnceLock::new(),
         child: Mutex::default(),
     });

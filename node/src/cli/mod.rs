@@ -3,6 +3,7 @@
 //! Exit codes: 0 success, 1 failure (the message names the remedy), 2 usage error, 3 incomplete under `--strict`, 130 or 143 stopped by SIGINT or
 //! SIGTERM (resumable).
 
+mod arguments;
 mod autoscale;
 mod bench;
 mod changes;
@@ -174,6 +175,11 @@ pub fn main() -> ExitCode {
     {
         let parent = parent.to_string_lossy().parse().unwrap_or_default();
         return dolomedes_items::handlers::supervise(parent, &program.to_string_lossy());
+    }
+    if let Err(error) = arguments::hide_secrets() {
+        eprintln!(
+            "warning: cannot hide the arguments from other users ({error}); pass secrets in files or variables"
+        );
     }
     dolomedes_items::documents::enable();
     let cli = match node::arguments(Cli::command).and_then(parse) {

@@ -1,6 +1,7 @@
 //! `dolomedes node`: runs a cluster member until shutdown. Bootstrapping and joining are in [`dolomedes_server::startup`].
 
 mod config;
+mod remembered;
 pub(super) mod serve;
 mod threads;
 
@@ -99,7 +100,7 @@ pub(super) struct NodeArgs {
     /// are only busy.
     #[arg(long, value_name = "TIME", value_parser = election_timeout, default_value = "800ms")]
     election_timeout: Duration,
-    /// Save periodic cluster snapshots here; set it on every node, because the leader of group 0 takes them
+    /// Save periodic cluster snapshots here; set it on every node, because the leader of group 0 takes them; remembered across restarts
     #[arg(long, value_name = "DIR|s3://BUCKET/PREFIX")]
     snapshots: Option<String>,
     /// Interval between snapshots, such as 30m, 6h or 1d
@@ -124,6 +125,9 @@ pub(super) struct NodeArgs {
     /// Whether HTTP callers on this machine act as the operator.
     #[arg(skip)]
     without_tokens: bool,
+    /// `serve` derives its policy from its other flags at each start, so that policy is not remembered.
+    #[arg(skip)]
+    is_serve: bool,
     #[command(flatten)]
     scaling: PolicyArgs,
     /// Remove a worker that is silent for this long, and fetch its undelivered pages again; set it on every voter
@@ -202,18 +206,13 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
 async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
-    let mut policy = Policy::new(&args.job_policy).map_err(Usage)?;
-    policy.browsers = dolomedes_crawl::config::browsers(&args.browser).map_err(Usage)?;
-    policy.signer = args.signing_key.as_deref().map(Signer::load).transpose().map_err(Usage)?;
-    policy.zone.clone_from(&args.zone);
-    policy.labels.clone_from(&args.label);
-    policy.min_free_disk = args.min_free_disk;
-    let place = args
-        .snapshots
-        .as_deref()
-        .map(|place| SnapshotStore::open(place, true))
-        .transpose()
-        .context("--snapshots")?;
+    // Mistakes in the flags are reported before the data directory is touched.
+    Policy::new(&args.job_policy).map_err(Usage)?;
+    let browsers = dolomedes_crawl::config::browsers(&args.browser).map_err(Usage)?;
+    let signer = args.signing_key.as_deref().map(Signer::load).transpose().map_err(Usage)?;
+    let open_store = |place: &str| SnapshotStore::open(place, true).context("--snapshots");
+    args.snapshots.as_deref().map(open_store).transpose()?;
+
     let http = web::Server::start(&args.http).await?;
     let NodeArgs { data_dir, listen, advertise, join, token, worker, insecure, groups, voters, .. } = args;
     let mut startup =
@@ -221,6 +220,23 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let dir = worker::open_directory(&mut startup).await?;
     let StartupConfig { config, listener, start, security, authority, first_access } =
         prepare(&startup, &dir).await?;
+
+    let flags =
+        if args.is_serve { args.job_policy } else { remembered::policy(dir.path(), args.job_policy)? };
+    let mut policy = Policy::new(&flags)?;
+    (policy.browsers, policy.signer) = (browsers, signer);
+    policy.zone.clone_from(&args.zone);
+    policy.labels.clone_from(&args.label);
+    policy.min_free_disk = args.min_free_disk;
+
+    let given = args.snapshots.map(|place| remembered::Backups {
+        place,
+        every_ms: args.snapshot_every,
+        keep: args.keep_snapshots,
+    });
+    let backups = remembered::backups(dir.path(), given)?;
+    let store = backups.as_ref().map(|backups| open_store(&backups.place)).transpose()?;
+
     let clock = Clock::start();
     // A restore has done so before it wrote its results.
     if config.starts == 0 && !dolomedes_server::results::has_restored_results(&dir) {
@@ -272,9 +288,9 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     );
     let registering = args.zone.map(|zone| tokio::spawn(register_zone(node.clone(), zone)));
     let working = tokio::spawn(server.clone().run_jobs());
-    let every = Duration::from_millis(args.snapshot_every);
-    let saving =
-        place.map(|place| tokio::spawn(schedule::run(snapshotter, place, every, args.keep_snapshots)));
+    let saving = store.zip(backups).map(|(store, backups)| {
+        tokio::spawn(schedule::run(snapshotter, store, Duration::from_millis(backups.every_ms), backups.keep))
+    });
     let evicting = args.evict_workers_after.map(|ms| {
         tokio::spawn(scaling::evict_workers(node.clone(), server.store.clone(), Duration::from_millis(ms)))
     });

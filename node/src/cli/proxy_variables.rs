@@ -1,19 +1,36 @@
-//! Warns about proxy variables in the environment that have no effect on a crawl.
+//! Applies the proxy variables of the environment to a command that fetches.
 
-use dolomedes_crawl::middleware::spec::proxies;
+use std::sync::Arc;
+
+use anyhow::{anyhow, ensure};
+use dolomedes_crawl::config::{NetworkConfig, resolve};
 use dolomedes_options::{
-    NetworkOptions,
-    proxy::{VARIABLES, variable},
+    HttpChoice, NetworkOptions,
+    proxy::{ProxyVariables, variable},
 };
-use dolomedes_telemetry::notice;
 
-pub(super) fn warn(network: &NetworkOptions) {
-    let is_set = |name: &&str| variable(name).is_some();
-    if network.proxy.is_some() || proxies(&network.middleware).is_ok_and(|pool| !pool.is_empty()) {
-        if let Some(name) = ["no_proxy", "NO_PROXY"].into_iter().find(is_set) {
-            notice!("warning: {name} is ignored; no site is exempt from the proxy");
-        }
-    } else if let Some(name) = VARIABLES.into_iter().find(is_set) {
-        notice!("warning: {name} is ignored, so sites are requested directly; pass --proxy env to use it");
+use super::Usage;
+
+/// Resolves the options, and adds the variables.
+pub(super) fn network(options: &NetworkOptions) -> Result<NetworkConfig, Usage> {
+    let mut network = resolve::network(options).map_err(Usage)?;
+    follow(&mut network).map_err(Usage)?;
+    Ok(network)
+}
+
+/// `--proxy` replaces them all, including `NO_PROXY`.
+pub(super) fn follow(network: &mut NetworkConfig) -> anyhow::Result<()> {
+    if network.proxy.is_some()
+        || variable("no_proxy").or_else(|| variable("NO_PROXY")).is_some_and(|it| it == "*")
+    {
+        return Ok(());
     }
+
+    let variables = ProxyVariables::read(variable).map_err(|error| anyhow!(error))?;
+    ensure!(
+        variables.is_none() || network.http != HttpChoice::Http3,
+        "--http 3 cannot go through the proxy that the environment names; use --http auto, or set no_proxy='*'"
+    );
+    network.proxy_variables = variables.map(Arc::new);
+    Ok(())
 }

@@ -36,6 +36,7 @@ pub(super) fn format_of(path: &Path, rules: Option<&RuleVersion>) -> Result<Form
 
 /// Writes to the file, or else to standard output.
 pub(super) fn write(export: &Export<'_>, format: Format, path: Option<&Path>) -> anyhow::Result<()> {
+    let export = &Export { replaces: path, ..*export };
     let encode = |out: &mut (dyn Write + Send)| {
         match (export.write(format, out)?, format) {
             (0, _) => {}

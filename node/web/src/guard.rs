@@ -8,6 +8,8 @@ const CLEAR_TEXT: &str = "access tokens are not accepted in clear text beyond lo
                           --http-cert and --http-key (on a private network, --allow-http HOST serves programs), or open the dashboard at localhost through an SSH tunnel";
 const LOCAL_ONLY: &str = "this dashboard has no access tokens, so it works only at localhost; use an SSH tunnel \
                           from another machine";
+const OTHER_USER: &str = "this server has no access tokens, so it serves only the user who started it; to share it, \
+                          run `serve --require-token` or a secure cluster";
 const FOREIGN_HOST: &str = "this endpoint listens on loopback; address it as localhost or by IP address";
 
 /// How a request arrived.
@@ -15,6 +17,8 @@ const FOREIGN_HOST: &str = "this endpoint listens on loopback; address it as loc
 pub(super) struct Transport {
     pub tls: bool,
     pub local_peer: bool,
+    /// Whether the peer is a process of the server's own user, or of root.
+    pub is_owner: bool,
     pub local_listener: bool,
     /// Whether the operator allows plain HTTP under the host name of this request.
     pub allows_clear_text: bool,
@@ -56,6 +60,7 @@ pub(super) fn check_program(
         None => transport.tls,
     };
     match tokens {
+        false if local && !transport.is_owner => Err(OTHER_USER),
         _ if local => Ok(()),
         true if encrypted || transport.allows_clear_text => Ok(()),
         true => Err(CLEAR_TEXT),
@@ -117,9 +122,19 @@ mod tests {
             for (name, value) in [("host", host), ("x-requested-with", "test")].into_iter().chain(header) {
                 headers.insert(name, value.parse().unwrap());
             }
-            let transport = Transport { tls, local_peer, local_listener: false, allows_clear_text: false };
+            let transport = Transport {
+                tls,
+                local_peer,
+                is_owner: local_peer,
+                local_listener: false,
+                allows_clear_text: false,
+            };
             let passes = |tokens| check_api(transport, &headers, tokens).is_ok();
             assert_eq!((passes(false), passes(true)), allowed, "{transport:?} {headers:?}");
+
+            let stranger = Transport { is_owner: false, ..transport };
+            let passes = |tokens| check_api(stranger, &headers, tokens).is_ok();
+            assert_eq!((passes(false), passes(true)), (false, allowed.1), "{stranger:?} {headers:?}");
         }
     }
 }

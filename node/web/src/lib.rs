@@ -8,6 +8,7 @@ mod embedded;
 mod guard;
 mod listener;
 mod merge;
+mod owner;
 mod relay;
 mod rest;
 mod routes;
@@ -28,7 +29,7 @@ use self::{backend::Backend, routes::App};
 pub use self::{
     cluster::ClusterBackend,
     embedded::CrawlBackend,
-    relay::relay,
+    relay::{RelayTarget, relay},
     rest::{Api, ApiFlags},
 };
 

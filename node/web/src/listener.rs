@@ -34,7 +34,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 use tower::Layer as _;
 
-use super::guard::Transport;
+use super::{guard::Transport, owner};
 
 /// A further connection closes the oldest that has no API request in progress, so that idle clients cannot lock out a health check.
 const MAX_CONNECTIONS: usize = 256;
@@ -75,8 +75,9 @@ pub(super) async fn serve(socket: TcpListener, tls: Option<watch::Receiver<TlsAc
         let _ = stream.set_nodelay(true);
         let users = Arc::new(());
         let local_peer = peer.ip().to_canonical().is_loopback();
+        let is_owner = local_peer && stream.local_addr().is_ok_and(|local| owner::is_trusted(peer, local));
         let transport = (
-            Transport { tls: tls.is_some(), local_peer, local_listener, allows_clear_text: false },
+            Transport { tls: tls.is_some(), local_peer, is_owner, local_listener, allows_clear_text: false },
             Activity(Arc::downgrade(&users)),
         );
         let (acceptor, router) = (tls.as_ref().map(|tls| tls.borrow().clone()), router.clone());

@@ -80,13 +80,6 @@ def test_a_disk_from_before_the_first_record_is_reported():
     wait_for("the report", lambda: "older disk" in cluster.problem("copies"))
 
 
-def test_a_lost_policy_is_reported():
-    cluster = ShopCluster(1, "--restrict-jobs")
-    assert cluster.json("cluster", "health", code=None)["problems"] == []
-    cluster.nodes[0].restart()
-    assert "without its policy flags" in cluster.problem("policy")
-
-
 def test_one_group_is_rebuilt_from_a_survivor():
     cluster, shop = ShopCluster(5), Shop(hosts=2)
     cluster("cluster", "placement", "spread", "--wait")

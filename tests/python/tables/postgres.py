@@ -3,7 +3,7 @@
 import shutil
 
 from api.sharing import ask, one_node
-from kit import Site, contains, json_response, wait_for
+from kit import Site, contains, json_response, temporary_directory, wait_for, write_file
 from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, hits, listing
 
@@ -96,3 +96,15 @@ def test_mistakes_are_reported_before_any_request(monkeypatch):
         contains(spider.start("--sink", url).finish(1).stderr, words, but_not=[database.PASSWORD])
     assert not site.log
     assert not spider.round("--sink", secure, "--ca-file", database.certificate) and len(database.table()) == 10
+
+
+def test_a_password_is_found_as_psql_finds_it():
+    sockets = temporary_directory()
+    sockets.chmod(0o777)
+    database, site = Postgres("--fsync=off", "-k", sockets), listing()
+    database.sql("CREATE ROLE plus LOGIN SUPERUSER PASSWORD 'a+b c'")
+    passwords = write_file("passwords", f"/elsewhere:*:*:plus:wrong\n{sockets}:*:*:plus:a+b c\n")
+    address = f"postgres://plus@{str(sockets).replace('/', '%2F')}:{database.port}/postgres"
+    for prefix, parameter in ("a", "password=a+b%20c"), ("b", f"passfile={passwords}"):
+        assert not Spider(site.url(), PAGED).round("--sink", f"{address}?prefix={prefix}_&{parameter}")
+        assert int(database.sql(f"SELECT count(*) FROM {prefix}_items_product")) == 10

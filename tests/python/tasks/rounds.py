@@ -75,7 +75,7 @@ def test_sqlite_has_integers_and_no_rows_of_an_earlier_save():
         site.routes["/"] = html("Sold out", "Shop")
 
 
-@pytest.mark.parametrize("column", ["note", '"note" TEXT', "note TEXT NOT NULL DEFAULT 'none'"])
+@pytest.mark.parametrize("column", ["note", '"note"', '"note" TEXT', "note TEXT NOT NULL DEFAULT 'none'"])
 def test_sqlite_keeps_the_values_in_a_column_of_the_user(column):
     folder, site = Folder(), Site({"/": listing({"Oak": 4})})
 

@@ -28,6 +28,8 @@ pub struct NetworkConfig {
     pub ca_file: Option<PathBuf>,
     /// Proxy.
     pub proxy: Option<Url>,
+    /// The proxies of the environment. Only a command sets them, because a node's must not apply to its callers' jobs.
+    pub proxy_variables: Option<Arc<proxy::ProxyVariables>>,
     /// Static host mappings.
     pub resolve: Vec<(String, IpAddr)>,
     /// HTTP versions.
@@ -102,6 +104,7 @@ pub fn network(options: &NetworkOptions) -> anyhow::Result<NetworkConfig> {
         allow_nets: options.allow_net.clone(),
         ca_file: options.ca_file.clone(),
         proxy,
+        proxy_variables: None,
         resolve: options.resolve.iter().map(|name| (name.pattern.clone(), name.address)).collect(),
         http: options.http.unwrap_or(HttpChoice::Auto),
         transport: super::transport::resolve(options)?,

@@ -135,7 +135,7 @@ impl Scraper {
         let mut requester = self.requester.session();
         // What a caller's credentials have fetched must not reach another through the cache.
         let round = if headers.is_empty() && url.username().is_empty() { 0 } else { fastrand::u64(1..) };
-        requester.credentials.add_seed(&url);
+        requester.add_seed(&url);
         for (name, value) in &headers {
             if is_credential(name.as_str()) {
                 requester.credentials.add_header(name.clone(), value.clone());

@@ -297,6 +297,15 @@ impl LinkRules {
         self.logged.as_ref().is_none_or(is_first)
     }
 
+    /// Whether `work` is a seed, or on a site that the seeds have brought into scope. Where a seed redirects does not count.
+    pub(crate) fn is_users_site(&self, work: &LeasedTask) -> bool {
+        let is_foreign =
+            matches!(self.scope.check(&work.url), Verdict::Out(OutReason::Host | OutReason::Domain));
+        !is_foreign
+            || work.task.is_seed() && work.task.via.is_empty()
+            || self.streamed_sites.covers(&work.url)
+    }
+
     pub(crate) fn is_excluded(&self, url: &Url) -> bool {
         self.scope.is_excluded(url)
     }

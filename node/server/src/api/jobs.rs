@@ -22,6 +22,7 @@ use dolomedes_crawl::{
 use dolomedes_netproto::wire::v1::{
     self, cluster_server::Cluster as _, jobs_client::JobsClient, jobs_server::Jobs as JobsApi,
 };
+use dolomedes_options::JobOptions;
 use dolomedes_raft::{
     cluster::{META, worker::is_worker},
     command::{
@@ -34,7 +35,7 @@ use dolomedes_raft::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Api, read, submit, there, unexpected};
+use super::{Answer, Api, Role, read, submit, there, unexpected};
 use crate::{
     jobs::{
         Spec,
@@ -74,6 +75,20 @@ impl JobService {
             Some((version, name)) => self.0.rpc.require(version, &format!("--{name}")).await,
             None => Ok(()),
         }
+    }
+
+    /// Lends the node's credentials only to an administrator's sinks, and to those that the operator has named. The node that a client
+    /// calls must check this, because a forwarded call has the admin role.
+    fn require_own_credentials<T>(
+        &self,
+        request: &Request<T>,
+        options: anyhow::Result<JobOptions>,
+    ) -> Result<(), Status> {
+        if request.extensions().get::<Role>().is_none_or(|role| *role == Role::Admin) {
+            return Ok(());
+        }
+        let checked = self.0.supervisor.policy.check_credentials(&options.map_err(bad)?);
+        checked.map_err(|error| forbidden(error.into()))
     }
 
     /// Two, if two nodes have lasting disks and the job's files are needed.
@@ -124,6 +139,7 @@ impl JobsApi for JobService {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Answer<v1::SubmitJobReply> {
         let group = self.group_of(&request.get_ref().name);
         self.require_options(&request.get_ref().options).await?;
+        self.require_own_credentials(&request, Spec::options(&request.get_ref().options))?;
         let here = |group, request| submit_job(self, group, request);
         self.0.rpc.serve(group, request, here, there!(JobsClient.submit_job)).await
     }
@@ -133,6 +149,7 @@ impl JobsApi for JobService {
         shards::require_whole(&request.get_ref().name)?;
         if let Some(definition) = &request.get_ref().definition {
             self.require_options(&definition.options).await?;
+            self.require_own_credentials(&request, Spec::options(&definition.options))?;
         }
         let here = |group, request| seeds::add(self, group, request);
         self.0.rpc.serve(group, request, here, there!(JobsClient.add_seeds)).await
@@ -215,6 +232,7 @@ impl JobsApi for JobService {
 
     async fn update_job(&self, request: Request<v1::UpdateJobRequest>) -> Answer<v1::Job> {
         let group = self.group_of(&request.get_ref().name);
+        self.require_own_credentials(&request, changes::given_options(&request.get_ref().options, false))?;
         let here = |group, v1::UpdateJobRequest { name, options }| async move {
             let request =
                 dolomedes_netproto::wire::ext::ChangeJobRequest { name, options, ..Default::default() };

@@ -19,8 +19,6 @@ pub const MEMBER: &str = "member";
 pub const COPIES: &str = "copies";
 /// The clocks of two nodes differ.
 pub const CLOCK: &str = "clock";
-/// A node has lost its job policy.
-pub const POLICY: &str = "policy";
 /// A scheduled round has not started, or an expired job cannot be deleted.
 pub const SCHEDULE: &str = "schedule";
 /// Some nodes cannot connect to the address of a node that may vote.
@@ -54,7 +52,7 @@ pub(crate) fn merge(
         let Some(old) = problems
             .iter_mut()
             .find(same)
-            .filter(|_| ![MEMBER, POLICY, UNREACHABLE, DISK, FETCH].contains(&new.kind.as_str()))
+            .filter(|_| ![MEMBER, UNREACHABLE, DISK, FETCH].contains(&new.kind.as_str()))
         else {
             problems.push(new);
             continue;
@@ -126,7 +124,6 @@ pub fn describe(problem: &v1::Problem) -> String {
         MEMBER => "a member makes no progress".to_owned(),
         COPIES => "results are at risk".to_owned(),
         CLOCK => "the clocks differ".to_owned(),
-        POLICY => "jobs are no longer restricted".to_owned(),
         UNREACHABLE => "an address cannot be reached".to_owned(),
         ELECTIONS => "elections repeat".to_owned(),
         DISK => "a disk is nearly full".to_owned(),

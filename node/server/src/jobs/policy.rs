@@ -1,7 +1,7 @@
 //! The operator's limits on what the jobs on this node may use: its credentials, and addresses that the address guard
 //! does not check.
 
-use std::{path::Path, sync::Arc};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use dolomedes_crawl::{
@@ -9,25 +9,21 @@ use dolomedes_crawl::{
     middleware,
 };
 use dolomedes_fetch::StaticNames;
-use dolomedes_netproto::wire::v1;
 use dolomedes_options::{JobOptions, NetworkOptions, redact};
-use dolomedes_raft::cluster::ClusterNode;
 use dolomedes_sink::sink::{RemoteSink, SinkPattern};
 use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 use url::Url;
 
-use crate::health::problems::{POLICY, found_by};
-
-/// In the data directory of a node that has had a policy.
-const MARKER: &str = "POLICY";
 const HEADING: &str = "Job policy";
 /// Lifts the limit on sinks or proxies.
 const ANY: &str = "any";
 
 /// The flags of `node` that make up a [`Policy`].
-#[derive(clap::Args, Clone, Debug, Default)]
+#[derive(clap::Args, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PolicyFlags {
-    /// Refuse jobs with remote sinks, proxies or --allow-net, except as the following flags allow; each of them implies this one; set it on every node
+    /// Refuse jobs with remote sinks, proxies or --allow-net, except as the following flags allow; each of them implies this one; set it on every node; remembered across restarts
     #[arg(long, help_heading = HEADING)]
     restrict_jobs: bool,
     /// Let jobs use this node's database password or AWS credentials for this server, database, bucket or prefix (repeatable)
@@ -115,35 +111,12 @@ impl Policy {
         })
     }
 
-    /// Notes in the data directory that this node has a policy.
-    pub(crate) fn remember(&self, dir: &Path) {
-        let text = b"this node has run with a job policy; health warns if it starts without one\n";
-        if self.restricted
-            && !dir.join(MARKER).exists()
-            && let Err(error) = dolomedes_storage::file::replace(&dir.join(MARKER), text)
-        {
-            tracing::warn!(%error, "cannot record that this node has a job policy");
-        }
-    }
-
-    /// Reports a node that had a policy, and runs without one.
-    pub(crate) fn problem(&self, node: &ClusterNode) -> Option<v1::Problem> {
-        let marker = node.dir().path().join(MARKER);
-        let cause = format!(
-            "node {} was started without its policy flags; restart it with them, or delete `{}`",
-            node.number(),
-            marker.display()
-        );
-        (!self.restricted && marker.exists()).then(|| found_by(node.number(), POLICY, "", cause))
-    }
-
     /// Logs a warning if jobs have no limits.
     pub fn warn_if_open(&self) {
         if !self.restricted {
             tracing::warn!(
-                "any client that may submit a job can send this node's CLICKHOUSE_PASSWORD or PGPASSWORD to its own server, use its \
-                 AWS credentials and reach private addresses; set --restrict-jobs, and name destinations with \
-                 --credentials-for"
+                "any client that may submit a job can reach private addresses; set --restrict-jobs, and name the ranges that jobs \
+                 need with --allow-job-net"
             );
         }
     }
@@ -190,6 +163,21 @@ impl Policy {
             );
         }
         self.check_proxies(&options.network)
+    }
+
+    /// Refuses the sinks that would use this node's credentials at a place that only a client without the admin role has named.
+    pub(crate) fn check_credentials(&self, options: &JobOptions) -> Result<(), Forbidden> {
+        for sink in options.sink.iter().filter_map(|text| RemoteSink::parse(text).ok().flatten()) {
+            if let Some(credentials) = sink.credentials()
+                && !self.credentials_for.iter().any(|pattern| pattern.matches(&sink))
+            {
+                return Err(forbidden(
+                    format!("--sink `{}` to use the node's {credentials}", sink.name),
+                    "an operator can add it with --credentials-for, or submit the job with an admin token",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Called before this node uses the options of `job`: to check its sinks, or to run it. Logs each use of the node's

@@ -73,7 +73,6 @@ dolomedes_raft::thread_safe!(Supervisor { node, jobs, store, clock, policy, tabl
 impl Supervisor {
     pub(crate) fn new(store: Arc<Store>, table: Arc<Table>, clock: Clock, policy: Policy) -> Self {
         let jobs = store.jobs.clone();
-        policy.remember(jobs.node.dir().path());
         let (roster, shards, fitness) = Default::default();
         Self {
             node: jobs.node.clone(),

@@ -96,7 +96,7 @@ impl Supervisor {
 
     /// The records that wait for a sink on this node, and why seeds failed. The job may have reached other seeds.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
-        let mut problems = Vec::from_iter(self.policy.problem(&self.node));
+        let mut problems = Vec::new();
         problems.extend(
             self.fitness
                 .disk_shortage

@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 1 << 20;
 
 /// The process's arguments, followed by those from the file of `node --config`. `cli` builds the program's grammar.
 pub(in crate::cli) fn arguments(cli: fn() -> Command) -> Result<Vec<OsString>, clap::Error> {
-    let mut arguments: Vec<OsString> = std::env::args_os().collect();
+    let mut arguments = crate::cli::arguments::GIVEN.clone();
     if !arguments.iter().any(|argument| argument == "node") {
         return Ok(arguments);
     }

@@ -12,13 +12,15 @@ use dolomedes_web::{ApiFlags, HttpArgs};
 use super::NodeArgs;
 use crate::cli::{Exit, Usage, handlers::HandlerArgs};
 
+const DEFAULT_DATA_DIR: &str = "dolomedes-server";
+
 #[derive(Args)]
 pub(in crate::cli) struct ServeArgs {
     /// Address of the HTTP API and the dashboard; beyond loopback, callers need access tokens and HTTPS
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:3002", value_parser = web::address)]
     listen: String,
     /// Directory for the jobs and their results; reuse it to resume them
-    #[arg(long, value_name = "DIR", default_value = "dolomedes-server")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// Ask for access tokens on loopback too
     #[arg(long)]
@@ -44,6 +46,11 @@ pub(in crate::cli) struct ServeArgs {
 }
 
 impl ServeArgs {
+    /// The data directory, unless it is the default.
+    pub(in crate::cli) fn chosen_data_dir(&self) -> Option<&PathBuf> {
+        Some(&self.data_dir).filter(|path| path.as_os_str() != DEFAULT_DATA_DIR)
+    }
+
     /// Where it listens, unless that is with TLS.
     pub(in crate::cli) fn plain_address(&self) -> Option<&str> {
         self.http_cert.is_none().then_some(&self.listen)
@@ -64,6 +71,7 @@ pub(in crate::cli) fn run(args: ServeArgs) -> anyhow::Result<Exit> {
         http: HttpArgs::at(listen, args.http_cert, args.http_key),
         without_tokens: is_local && !args.require_token && !api.allows_http(),
         job_policy: api.policy_flags(),
+        is_serve: true,
         signing_key: args.signing_key,
         api,
         browser,

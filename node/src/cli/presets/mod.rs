@@ -98,7 +98,6 @@ impl Flags {
                 self.command
             )));
         }
-        super::proxy_variables::warn(&options.job.network);
         Ok(options)
     }
 }
@@ -113,7 +112,9 @@ fn site_crawl(mut options: CrawlOptions, dir: &Path) -> Result<CrawlConfig, Usag
     // Someone is waiting, so a host that fails is given up soon.
     job.max_attempts.get_or_insert(3);
     job.breaker_cooldown.get_or_insert(10_000);
-    resolve::resolve(options).map_err(Usage)
+    let mut config = resolve::resolve(options).map_err(Usage)?;
+    super::proxy_variables::follow(&mut config.network).map_err(Usage)?;
+    Ok(config)
 }
 
 const ATTEMPTS_HELP: (&str, &str) = ("max-attempts", "Maximum attempts per URL [default: 3]");

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use dolomedes_crawl::config::resolve;
 use dolomedes_draft::Draft;
 use dolomedes_items::{Input, on_pool};
 use dolomedes_options::{NetworkOptions, units};
@@ -46,7 +45,7 @@ fn example(text: &str) -> Result<(String, String), &'static str> {
 }
 
 pub(super) async fn run(args: &InitArgs) -> anyhow::Result<Report> {
-    let network = resolve::network(&args.network).map_err(Usage)?;
+    let network = crate::cli::proxy_variables::network(&args.network)?;
     let url = Pages::url_of(&args.document)?;
     let seeds = Vec::from_iter(url.iter().map(ToString::to_string));
     let pages = Pages::new(&network, &seeds, Duration::from_millis(args.delay))?;

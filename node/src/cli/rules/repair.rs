@@ -11,7 +11,6 @@ use std::{
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
-use dolomedes_crawl::config::resolve;
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_draft::Sample;
 use dolomedes_items::{Input, RuleVersion, on_pool};
@@ -99,7 +98,7 @@ fn last_good(path: &Path, args: &RepairArgs, version: &RuleVersion) -> anyhow::R
 type Fetched = (String, Input, Vec<Map<String, Value>>);
 
 async fn fetch(known: Known, args: &RepairArgs, version: &Arc<RuleVersion>) -> anyhow::Result<Vec<Fetched>> {
-    let network = resolve::network(&args.network).map_err(Usage)?;
+    let network = crate::cli::proxy_variables::network(&args.network)?;
     let urls: Vec<String> = known.values().flat_map(HashMap::keys).cloned().collect();
     // Items may come from any host that the crawl has reached, and only its seeds may get credentials.
     let seeds: Vec<String> = version.rules.start().take(1_000).map(|start| start.url.into()).collect();

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
-use dolomedes_crawl::{config::resolve, crawl::SinglePage};
+use dolomedes_crawl::crawl::SinglePage;
 use dolomedes_items::{self as items, Health, Output, RuleVersion};
 use dolomedes_options::{NetworkOptions, units};
 use dolomedes_rules::{Planned, Request};
@@ -179,7 +179,7 @@ pub(super) async fn run(args: &TryArgs) -> anyhow::Result<Report> {
     let version = Arc::new(RuleVersion::load_with(&args.rules, &args.arg).map_err(Usage)?);
     args.handlers.install().map_err(Usage)?;
     items::handlers::check(&version.rules).await.map_err(Usage)?;
-    let network = resolve::network(&args.network).map_err(Usage)?;
+    let network = crate::cli::proxy_variables::network(&args.network)?;
     let today = dolomedes_options::clock::rfc3339_ms(dolomedes_options::clock::wall_ms())
         .get(..10)
         .and_then(|day| day.parse().ok());

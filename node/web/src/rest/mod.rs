@@ -326,6 +326,11 @@ async fn begin(
         .get()
         .cloned()
         .ok_or_else(|| Status::not_found("`dolomedes crawl` has no API; run `dolomedes serve`"))?;
+    if crate::relay::is_for_another(headers, api.node.dir().path()) {
+        return Err(Error::bad(
+            "the server at this address uses another data directory; give each --data-dir its own --listen port",
+        ));
+    }
     let permit = api.requests.clone().try_acquire_owned();
     let permit = permit.map_err(|_| {
         Error::busy(format!("{MAX_REQUESTS} requests are in progress; try again"), Duration::ZERO)

@@ -225,15 +225,24 @@ fn a_bot_challenge_is_a_failure_and_no_change() {
 }
 
 #[test]
-fn the_proxy_of_the_environment_is_used_only_on_request() {
-    let (site, mut job) = job_for("/", leaf);
-    let proxy = Site::start();
-    proxy.host("a.test", leaf);
-    job.through(["env", &format!("HTTPS_PROXY=127.0.0.1:{}", proxy.port()), "NO_PROXY=a.test"]);
-    job.complete(DEADLINE).says(&["HTTPS_PROXY is ignored", "--proxy env"]);
-    assert!(proxy.log().is_empty());
-    job.set("--proxy", "env").flag("--refresh").complete(DEADLINE).says(&["NO_PROXY is ignored"]);
-    assert_eq!([&site, &proxy].map(|it| it.log().hits("a.test", "/")), [1, 1]);
+fn the_proxy_of_the_environment_is_used_unless_the_site_is_exempt() {
+    for (exempt, option, hits) in
+        [("b.test", None, [0, 1]), ("a.test", None, [1, 0]), ("a.test", Some("env"), [0, 1])]
+    {
+        let (site, mut job) = job_for("/", leaf);
+        let proxy = Site::start();
+        proxy.host("a.test", leaf);
+        job.through([
+            "env",
+            &format!("http_proxy=127.0.0.1:{}", proxy.port()),
+            &format!("no_proxy={exempt}"),
+        ]);
+        if let Some(value) = option {
+            job.set("--proxy", value);
+        }
+        job.complete(DEADLINE);
+        assert_eq!([&site, &proxy].map(|it| it.log().hits("a.test", "/")), hits, "{exempt} {option:?}");
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Event, Run, TaskRef};
 use crate::{
     middleware::BoxFuture,
+    model::task::LeasedTask,
     politeness::shared::Permit,
     schedule::scheduler::{HostId, Start},
     stages::s7_commit::record::Visited,
@@ -43,6 +44,14 @@ impl Sent {
 }
 
 impl Run {
+    /// Lets the site of `work` have the user's own headers and client certificate, if the user has asked for that site.
+    fn note_recipient(&self, work: &LeasedTask) {
+        let stages = &self.driver.stages;
+        if stages.requester.recipients.matter() && stages.links.is_users_site(work) {
+            stages.requester.recipients.add(&work.url);
+        }
+    }
+
     pub(super) fn start(&mut self, start: Start, permit: Option<Permit>) {
         let stages = self.driver.stages.clone();
         let preflight = self.driver.preflight.clone();
@@ -51,6 +60,9 @@ impl Run {
         match start {
             Start::Robots { host, key, previous, pause_ms } => {
                 let next = self.driver.scheduler.next_work(host).cloned();
+                if let Some(work) = &next {
+                    self.note_recipient(work);
+                }
                 tokio::spawn(async move {
                     let name = String::from_utf8_lossy(&key).into_owned();
                     let pause = Duration::from_millis(pause_ms);
@@ -92,6 +104,7 @@ impl Run {
                 });
             }
             Start::Fetch { host, lease, work, paced } => {
+                self.note_recipient(&work);
                 let now = self.driver.clock.now_ms();
                 let mut revisit = self.driver.scheduler.take_revisit(host, work.id);
                 let url = revisit.written.clone().unwrap_or_else(|| work.url.clone());

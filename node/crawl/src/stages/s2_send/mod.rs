@@ -4,6 +4,7 @@ pub(crate) mod archive;
 mod basic_auth;
 mod masking;
 pub(crate) mod ranges;
+mod recipients;
 pub(crate) mod request;
 mod reservations;
 mod scripts;

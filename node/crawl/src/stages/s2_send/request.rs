@@ -17,6 +17,7 @@ use url::Url;
 use super::{
     basic_auth::Accounts,
     host_result, millis,
+    recipients::{self, Recipients},
     scripts::LocalStorage,
     sender::{Fetchers, Sender},
     shared_robots::SharedRobots,
@@ -54,6 +55,7 @@ pub struct Requester {
     pub(crate) cookies: CookieJar,
     pub(crate) storage: LocalStorage,
     pub(crate) credentials: Credentials,
+    pub(crate) recipients: Recipients,
     pub(crate) attempts: Attempts,
     pub(crate) accounts: Accounts,
     /// The origins that credentials were withheld from.
@@ -80,14 +82,17 @@ impl Requester {
         clock: Clock,
     ) -> anyhow::Result<Self> {
         let mut headers = HeaderMap::new();
+        let mut private = HeaderMap::new();
         let mut credentials = Credentials::new(config);
         for (name, value) in &config.headers {
             let (name, value) =
                 (HeaderName::try_from(name.as_str())?, HeaderValue::from_bytes(value.as_bytes())?);
             if is_credential(name.as_str()) {
                 credentials.add_header(name, value);
-            } else {
+            } else if recipients::is_public(&name) {
                 headers.append(name, value);
+            } else {
+                private.append(name, value);
             }
         }
         let conditional =
@@ -131,8 +136,8 @@ impl Requester {
             connect_bound: config.dns_timeout + config.connect_timeout + config.tls_timeout,
             ..FetcherConfig::default()
         };
-        let fetchers =
-            Fetchers::new(settings, config.transport.clone()).with_context(|| match &config.ca_file {
+        let fetchers = Fetchers::new(settings, config.transport.clone(), config.proxy_variables.clone())
+            .with_context(|| match &config.ca_file {
                 Some(path) => format!("cannot set up the network (--ca-file `{}`)", path.display()),
                 None => "cannot set up the network".to_owned(),
             })?;
@@ -151,6 +156,7 @@ impl Requester {
             cookies: CookieJar::new(COOKIE_SITES),
             storage: LocalStorage::default(),
             credentials,
+            recipients: Recipients::new(private, config.transport.identity.is_some()),
             attempts: Attempts::new(clock, None),
             accounts: Accounts::default(),
             withheld_from: Mutex::default(),
@@ -178,8 +184,13 @@ impl Requester {
     pub fn with_seeds(mut self, seeds: &[String], earlier: &[String]) -> Self {
         let parse = |seed: &String| Url::parse_as_written(seed).ok();
         earlier.iter().filter_map(parse).for_each(|seed| self.credentials.add_login(&seed));
-        seeds.iter().filter_map(parse).for_each(|seed| self.credentials.add_seed(&seed));
+        seeds.iter().filter_map(parse).for_each(|seed| self.add_seed(&seed));
         self
+    }
+
+    pub(crate) fn add_seed(&mut self, seed: &Url) {
+        self.credentials.add_seed(seed);
+        self.recipients.add(seed);
     }
 
     /// Shares robots.txt with the other jobs and scrapes of `hosts`. `config` is the one that it was created with.
@@ -197,6 +208,7 @@ impl Requester {
             cookies: CookieJar::new(COOKIE_SITES),
             storage: LocalStorage::default(),
             credentials: self.credentials.clone(),
+            recipients: self.recipients.without_sites(),
             attempts: Attempts::new(self.clock, None),
             accounts: Accounts::default(),
             withheld_from: Mutex::default(),
@@ -247,7 +259,8 @@ impl Requester {
 
     /// The address that stands for the URL's host in politeness groups.
     pub(crate) async fn address_of(&self, url: &Url) -> Option<std::net::IpAddr> {
-        self.fetchers.default.address_of(url, self.deadlines.dns).await
+        let fetcher = self.fetchers.get(url, None, true).ok()?;
+        fetcher.address_of(url, self.deadlines.dns).await
     }
 
     /// One exchange for a request that a rule has built. A login waits for `pause` between its requests.

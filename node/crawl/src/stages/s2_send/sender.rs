@@ -6,6 +6,7 @@ use dolomedes_fetch::{
     ConfigError, FailureKind, Fetcher, FetcherConfig, TransportOptions,
     cookies::{CookieJar, MAX_PER_SITE},
 };
+use dolomedes_options::proxy::ProxyVariables;
 use dolomedes_rules::secrets;
 use http::{HeaderName, HeaderValue, header};
 use lru::LruCache;
@@ -26,34 +27,63 @@ const PLAIN_HTTP: u64 = SITE_COOKIES + 2;
 /// Proxies whose connections are kept.
 const MAX_PROXIES: usize = 1_024;
 
-/// The crawl's fetcher, and one more for each proxy that middleware chooses.
+/// The crawl's fetcher, and one more for each other route.
 pub(crate) struct Fetchers {
-    pub default: Fetcher,
+    default: Fetcher,
     config: FetcherConfig,
     transport: TransportOptions,
-    proxied: Mutex<LruCache<Url, Fetcher>>,
+    variables: Option<Arc<ProxyVariables>>,
+    others: Mutex<LruCache<Route, Fetcher>>,
+}
+
+/// How a fetcher differs from the crawl's own.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Route {
+    proxy: Option<Url>,
+    hides_certificate: bool,
 }
 
 impl Fetchers {
-    pub(crate) fn new(config: FetcherConfig, transport: TransportOptions) -> Result<Self, ConfigError> {
+    pub(crate) fn new(
+        config: FetcherConfig,
+        transport: TransportOptions,
+        variables: Option<Arc<ProxyVariables>>,
+    ) -> Result<Self, ConfigError> {
         Ok(Self {
             default: Fetcher::new(config.clone(), &transport)?,
             config,
             transport,
-            proxied: Mutex::new(LruCache::unbounded()),
+            variables,
+            others: Mutex::new(LruCache::unbounded()),
         })
     }
 
-    fn get(&self, proxy: Option<Url>) -> Result<Fetcher, ConfigError> {
-        let Some(proxy) = proxy else { return Ok(self.default.clone()) };
-        let mut proxied = self.proxied.lock();
-        if proxied.len() > MAX_PROXIES {
-            proxied.pop_lru();
+    /// The fetcher for `url`. `proxy` is the choice of a middleware, and `is_recipient` lets it show the client certificate.
+    pub(super) fn get(
+        &self,
+        url: &Url,
+        proxy: Option<Url>,
+        is_recipient: bool,
+    ) -> Result<Fetcher, ConfigError> {
+        let route = Route {
+            proxy: proxy.or_else(|| self.variables.as_ref()?.proxy_for(url).cloned()),
+            hides_certificate: !is_recipient && self.transport.identity.is_some(),
+        };
+        if route.proxy.is_none() && !route.hides_certificate {
+            return Ok(self.default.clone());
+        }
+
+        let mut others = self.others.lock();
+        if others.len() > MAX_PROXIES {
+            others.pop_lru();
         }
         let create = || {
-            Fetcher::new(FetcherConfig { proxy: Some(proxy.clone()), ..self.config.clone() }, &self.transport)
+            let proxy = route.proxy.clone().or_else(|| self.config.proxy.clone());
+            let mut transport = self.transport.clone();
+            transport.identity.take_if(|_| route.hides_certificate);
+            Fetcher::new(FetcherConfig { proxy, ..self.config.clone() }, &transport)
         };
-        proxied.try_get_or_insert(proxy.clone(), create).cloned()
+        others.try_get_or_insert(route.clone(), create).cloned()
     }
 }
 
@@ -64,10 +94,20 @@ pub(crate) struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Adds the credential headers, and removes those that the call must not have.
+    /// Whether the call may have the user's own headers and client certificate.
+    fn is_for_recipient(&self, call: &Call<'_>) -> bool {
+        let Requester { credentials, recipients, .. } = self.requester;
+        let url = &call.request.url;
+        recipients.matter() && (call.is_mirrored || credentials.covers(url) || recipients.contains(url))
+    }
+
+    /// Adds the user's headers, and removes those that the call must not have.
     fn authorize(&self, call: &mut Call<'_>) {
         let credentials = &self.requester.credentials;
         let mut headers = credentials.headers(&call.request.url);
+        if self.is_for_recipient(call) {
+            headers.extend(self.requester.recipients.headers.clone());
+        }
         if call.proxy.is_some() {
             // It is meant for `--proxy`.
             headers.remove(header::PROXY_AUTHORIZATION);
@@ -105,6 +145,7 @@ impl Sender<'_> {
     pub(crate) async fn exchange(&self, call: Call<'_>) -> Reply {
         let Requester { fetchers, cookies, .. } = self.requester;
         let jar = self.jar(&call);
+        let is_recipient = self.is_for_recipient(&call);
         let mut request = call.request;
         let url = request.url.clone();
         if !call.is_anonymous
@@ -121,7 +162,7 @@ impl Sender<'_> {
         {
             return Reply::unsent(FailureKind::InvalidRequest, format!("cannot sign the request: {error}"));
         }
-        let fetcher = match fetchers.get(call.proxy) {
+        let fetcher = match fetchers.get(&url, call.proxy, is_recipient) {
             Ok(fetcher) => fetcher,
             Err(error) => return Reply::unsent(FailureKind::InvalidRequest, error.to_string()),
         };

@@ -7,6 +7,7 @@ use dolomedes_netproto::wire::ext::{
     ChangeJobReply, ChangeJobRequest, OptionDifference, job_changes_client::JobChangesClient,
     job_changes_server::JobChanges,
 };
+use dolomedes_options::JobOptions;
 use dolomedes_raft::{command::QueueState, group::Group, machine::read::QueueInfo};
 use tokio::{sync::Mutex, time::timeout};
 use tonic::{Request, Status};
@@ -29,9 +30,16 @@ pub(super) static UPDATING: Mutex<()> = Mutex::const_new(());
 impl JobChanges for JobService {
     async fn change_job(&self, request: Request<ChangeJobRequest>) -> Answer<ChangeJobReply> {
         let group = self.group_of(&request.get_ref().name);
+        let ChangeJobRequest { options, is_whole, .. } = request.get_ref();
+        self.require_own_credentials(&request, given_options(options, *is_whole))?;
         let here = |group, request| self.change(group, request);
         self.0.rpc.serve(group, request, here, there!(JobChangesClient.change_job)).await
     }
+}
+
+/// The options that a change sets. `is_whole`: `json` has all of the job's options.
+pub(super) fn given_options(json: &str, is_whole: bool) -> anyhow::Result<JobOptions> {
+    if is_whole { Spec::options(json) } else { Changes::parse(json)?.given() }
 }
 
 pub(super) async fn stored(group: &Group, name: &str) -> Result<(QueueInfo, Spec), Status> {
@@ -50,12 +58,7 @@ impl JobService {
     ) -> Result<ChangeJobReply, Status> {
         let name = &request.name;
         shards::require_whole(name)?;
-        let given = if request.is_whole {
-            Spec::options(&request.options)
-        } else {
-            Changes::parse(&request.options).and_then(|it| it.given())
-        };
-        let given = given.map_err(bad)?;
+        let given = given_options(&request.options, request.is_whole).map_err(bad)?;
         self.0.supervisor.policy.check(&given).map_err(forbidden)?;
 
         // Only the given sinks: the others may be down, or wait for their own update.

@@ -86,12 +86,14 @@ pub struct Export<'a> {
     pub is_bare: bool,
     /// Whether CSV keeps the values that a spreadsheet may take for formulas.
     pub is_exact: bool,
+    /// The file that the output will replace.
+    pub replaces: Option<&'a std::path::Path>,
 }
 
 impl<'a> Export<'a> {
     /// All of `items`.
     pub fn new(items: &'a CurrentItems, rules: Option<&'a RuleVersion>) -> Self {
-        Self { items, rules, rule: None, job: "", is_bare: false, is_exact: false }
+        Self { items, rules, rule: None, job: "", is_bare: false, is_exact: false, replaces: None }
     }
 
     /// Returns the number of cells that the format has made it alter. SQLite needs [`Self::write_sqlite`].

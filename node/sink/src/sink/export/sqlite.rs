@@ -11,6 +11,8 @@ use crate::sink::table::{Cell, Schema};
 
 /// SQLite keeps this comment with the definition of a table, which marks it as ours.
 const MARK: &str = "/* Dolomedes replaces the rows of this table. */";
+/// Follows the name of each column of ours. It constrains nothing.
+const FIELD: &str = "CONSTRAINT dolomedes NULL";
 /// Up to here, a float can hold every integer.
 const MAX_EXACT: f64 = (1_u64 << 53) as f64;
 
@@ -21,6 +23,10 @@ fn definition(database: &Connection, name: &str) -> rusqlite::Result<Option<Stri
 
 fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+fn define(field: &str) -> String {
+    format!("{} {FIELD}", quote(field))
 }
 
 impl Export<'_> {
@@ -34,12 +40,14 @@ impl Export<'_> {
         let transaction = database.transaction()?;
         let mut names = std::collections::HashSet::new();
         // A rule that has found nothing must not show the rows of an earlier save. Other tables may be another crawl's.
-        for rule in self.rules.into_iter().flat_map(|rules| rules.rules.item_types().into_keys()) {
+        for (rule, declared) in self.rules.into_iter().flat_map(|rules| rules.rules.item_types()) {
             let is_wanted = self.rule.is_none_or(|wanted| wanted == rule);
             let found = definition(&transaction, &rule)?.filter(|it| is_wanted && it.contains(MARK));
             if let Some(definition) = found {
-                let schema = all.iter().find(|(name, _)| **name == rule).map(|(_, schema)| schema);
-                delete_rows(&transaction, &rule, &definition, schema)?;
+                let columns = all.get(&rule).into_iter().flat_map(|schema| &schema.columns);
+                let fields =
+                    columns.map(|column| &*column.name).chain(declared.iter().map(|field| &*field.name));
+                delete_rows(&transaction, &rule, &definition, &Vec::from_iter(fields))?;
             }
         }
         for (rule, schema) in all {
@@ -49,7 +57,7 @@ impl Export<'_> {
             );
             let schema = schema.flat();
             let columns = Vec::from_iter(schema.columns.iter().map(|column| quote(&column.name))).join(", ");
-            prepare(&transaction, &rule, &schema, &columns)?;
+            prepare(&transaction, &rule, &schema)?;
 
             // SQLite divides integers without a remainder, so a column that has any fraction has only real numbers.
             let mut are_whole = vec![true; schema.columns.len()];
@@ -86,9 +94,11 @@ impl Export<'_> {
 
 /// Makes an empty table with all the columns. They have no declared type, which would turn the text `007` into a number once a
 /// field's type changes.
-fn prepare(database: &Connection, name: &str, schema: &Schema, columns: &str) -> anyhow::Result<()> {
+fn prepare(database: &Connection, name: &str, schema: &Schema) -> anyhow::Result<()> {
     let table = quote(name);
+    let fields = Vec::from_iter(schema.columns.iter().map(|column| &*column.name));
     let Some(definition) = definition(database, name)? else {
+        let columns = Vec::from_iter(fields.iter().copied().map(define)).join(", ");
         return Ok(database.execute_batch(&format!("CREATE TABLE {table} ({MARK} {columns})"))?);
     };
     ensure!(
@@ -96,33 +106,29 @@ fn prepare(database: &Connection, name: &str, schema: &Schema, columns: &str) ->
         "it has a table `{name}` that Dolomedes did not create; rename that, or choose another file"
     );
 
-    delete_rows(database, name, &definition, Some(schema))?;
+    delete_rows(database, name, &definition, &fields)?;
     let mut known = database.prepare("SELECT 1 FROM pragma_table_info(?) WHERE name = ? COLLATE NOCASE")?;
-    for column in &schema.columns {
-        if !known.exists([name, &column.name])? {
-            database.execute_batch(&format!("ALTER TABLE {table} ADD COLUMN {}", quote(&column.name)))?;
+    for field in fields {
+        if !known.exists([name, field])? {
+            database.execute_batch(&format!("ALTER TABLE {table} ADD COLUMN {}", define(field)))?;
         }
     }
     Ok(())
 }
 
 /// Empties one of our tables, unless that would lose values in a column that the user has added.
-fn delete_rows(
-    database: &Connection,
-    name: &str,
-    definition: &str,
-    schema: Option<&Schema>,
-) -> anyhow::Result<()> {
+fn delete_rows(database: &Connection, name: &str, definition: &str, fields: &[&str]) -> anyhow::Result<()> {
     let table = quote(name);
+    // Earlier releases did not mark their columns, but created `_job` after the fields.
+    let unmarked = definition.find("\"_job\"").map_or("", |at| &definition[..at + "\"_job\"".len()]);
+
     // Generated columns are not listed.
     let mut columns = database.prepare("SELECT name, dflt_value FROM pragma_table_info(?)")?;
     for column in columns.query_map([name], |row| Ok((row.get(0)?, row.get(1)?)))? {
         let (column, default): (String, Option<String>) = column?;
         let quoted = quote(&column);
-        let is_field =
-            schema.is_some_and(|it| it.columns.iter().any(|field| field.name.eq_ignore_ascii_case(&column)));
-        // The column of a former field has only its quoted name in the definition.
-        let was_field = [',', ')'].iter().any(|end| definition.contains(&format!(" {quoted}{end}")));
+        let is_field = fields.iter().any(|field| field.eq_ignore_ascii_case(&column));
+        let was_field = definition.contains(&define(&column)) || unmarked.contains(&quoted);
         if is_field || was_field {
             continue;
         }

@@ -188,6 +188,11 @@ pub(in crate::sink) struct Parameters {
 
 impl Parameters {
     fn new(query: &str) -> Self {
+        // As for libpq, `+` in a password is itself. Elsewhere, stored sinks have it for a space.
+        let literal = |pair: &str| {
+            if pair.starts_with("password=") { pair.replace('+', "%2B") } else { pair.to_owned() }
+        };
+        let query = Vec::from_iter(query.split('&').map(literal)).join("&");
         Self {
             given: url::form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
             known: Vec::new(),

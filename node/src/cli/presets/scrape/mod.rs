@@ -68,7 +68,8 @@ pub(in crate::cli) fn run(mut args: ScrapeArgs) -> anyhow::Result<Exit> {
     let mut options = CrawlOptions { out: None, ..args.options.clone() };
     options.job.max_attempts.get_or_insert(3);
     add_seed_file(&mut options).map_err(Usage)?;
-    let config = resolve::resolve(options).map_err(Usage)?;
+    let mut config = resolve::resolve(options).map_err(Usage)?;
+    crate::cli::proxy_variables::follow(&mut config.network).map_err(Usage)?;
     let rules = config.extract.rules.clone().map(RuleVersion::parse).transpose()?.map(Arc::new);
     if let Some(name) = &args.rule
         && rules.iter().flat_map(|it| it.rules.names()).all(|known| known != name)

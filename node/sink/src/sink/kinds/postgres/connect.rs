@@ -135,18 +135,19 @@ impl Server {
         let Some(path) = self.password_file.as_ref().filter(|_| password.is_empty()) else {
             return Ok(password);
         };
-        let wanted = [
-            if host.starts_with('/') { "localhost" } else { host },
-            &port.to_string(),
-            &self.database,
-            &self.user,
-        ];
+        let wanted: [&str; 3] = [&port.to_string(), &self.database, &self.user];
+        let is_host =
+            |field: &str| field == "*" || field == host || field == "localhost" && host.starts_with('/');
         for line in tls::read(path)?.lines() {
             // The placeholders keep escaped characters out of the split.
             let line = line.replace(r"\\", "\u{1}").replace(r"\:", "\u{2}");
             let mut fields =
                 line.splitn(5, ':').map(|field| field.replace('\u{1}', r"\").replace('\u{2}', ":"));
-            if wanted.iter().all(|value| fields.next().is_some_and(|field| field == "*" || field == *value)) {
+            if fields.next().is_some_and(|field| is_host(&field))
+                && wanted
+                    .iter()
+                    .all(|value| fields.next().is_some_and(|field| field == "*" || field == *value))
+            {
                 return Ok(fields.next().unwrap_or_default());
             }
         }

@@ -84,13 +84,14 @@ pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<
             continue;
         }
         let digest = digest::expression(&existing, &expected.columns);
+        let rows = in_time(session.own_rows(&table)).await?;
         let mut repairs = Repairs { table, ..Repairs::default() };
         for (owners, ours) in &expected.avoided {
             repairs.notes.push(format!(
                 "has a column `{owners}` that Dolomedes has not filled, so the field is in `{ours}`; rename the field, or hand the column over with the comment '{FIELD_COMMENT}'"
             ));
         }
-        let mut comparison = Comparison { session, truth, rule, digest, repairs };
+        let mut comparison = Comparison { session, truth, rule, rows, digest, repairs };
         // While the table is right, another crawl's rows can be told from our later ones.
         in_time(comparison.begin()).await?;
         in_time(session.client().batch_execute("COMMIT")).await?;
@@ -107,6 +108,8 @@ struct Comparison<'a> {
     session: &'a Session,
     truth: &'a Truth<'a>,
     rule: String,
+    /// See [`Session::own_rows`].
+    rows: String,
     digest: String,
     repairs: Repairs,
 }
@@ -116,7 +119,7 @@ impl Comparison<'_> {
     async fn differing_ranges(&self, mut expected: Sums) -> anyhow::Result<Vec<HashSet<String>>> {
         let query = format!(
             "SELECT left(_id, {RANGE_CHARS}) COLLATE \"C\", count(*), sum({})::text FROM {} t WHERE _job = $1 GROUP BY 1",
-            self.digest, self.repairs.table
+            self.digest, self.rows
         );
         let mut differing = Vec::new();
         for row in in_time(self.session.client().query_typed(&query, &[(&self.truth.stream.job, Type::TEXT)]))
@@ -143,7 +146,7 @@ impl Comparison<'_> {
     async fn repair(&mut self, ranges: &HashSet<String>) -> anyhow::Result<()> {
         let query = format!(
             "SELECT _id, {} FROM {} t WHERE _job = $1 AND left(_id, {RANGE_CHARS}) IN (SELECT unnest($2))",
-            self.digest, self.repairs.table
+            self.digest, self.rows
         );
         let mut surplus = HashMap::<String, i64>::new();
         for row in in_time(self.session.client().query_typed(
@@ -238,7 +241,7 @@ impl Comparison<'_> {
     async fn delete(&mut self, lines: &[Vec<u8>]) -> anyhow::Result<()> {
         let removals =
             &lines.iter().map(|line| serde_json::from_slice(line)).collect::<Result<Vec<_>, _>>()?;
-        let (table, job) = (&self.repairs.table, &self.truth.stream.job);
+        let (table, job) = (&self.rows, &self.truth.stream.job);
         let is_ours = self.begin().await?;
         let is_ours = if self.truth.has_all_pages { format!("t.{is_ours}") } else { "false".to_owned() };
         let wanted = format!(
@@ -268,7 +271,7 @@ impl Comparison<'_> {
             same.push(format!("t.{0}::text IS NOT DISTINCT FROM s.{0}::text", quoted(name)));
         }
         let same = same.join(" AND ");
-        let Load { stage, table: name, overwrite, .. } = &load;
+        let (Load { stage, overwrite, .. }, name) = (&load, self.rows.clone());
         let of_row = "(t._id, t._job) = (s._id, s._job)";
         let rows = table.sources.len();
         let with = |after| Load { after, ..load.clone() };

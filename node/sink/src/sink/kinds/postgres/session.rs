@@ -121,6 +121,12 @@ impl Session {
         Ok(Layout { columns, is_plain: !plain.is_empty() })
     }
 
+    /// What a statement names to read or delete the rows of `table`, without those of a table that inherits from it.
+    pub(super) async fn own_rows(&self, table: &str) -> Result<String, Error> {
+        let keyed = self.client().query_typed(sql::HAS_OWN_ROWS, &[(&table, Type::TEXT)]).await?;
+        Ok(if keyed.is_empty() { table.to_owned() } else { format!("ONLY {table}") })
+    }
+
     /// Starts a transaction. One node of a job writes at a time, so that it sees the others' deletions.
     pub(super) async fn begin(&self, job: &str) -> Result<(), Error> {
         self.client().batch_execute(&sql::begin(&format!("{} {job}", self.names.offsets))).await
@@ -306,7 +312,8 @@ impl Session {
         for (rule, removals) in &by_rule {
             let table = self.names.table(Some(rule));
             let exists = !self.columns(&table).await?.is_empty();
-            let statement = &self.names.delete(exists.then_some(&table));
+            let rows = self.own_rows(&table).await?;
+            let statement = &self.names.delete(exists.then_some(&rows));
             self.write_rows(
                 Write::Delete { statement, job, removals },
                 (0..removals.len()).collect(),

@@ -22,6 +22,11 @@ pub(super) const IS_PLAIN: &str = "SELECT FROM pg_class c JOIN pg_index ON indre
     WHERE c.oid = to_regclass($1) AND relkind = 'r' AND NOT relrowsecurity AND indisprimary AND indimmediate \
     AND pg_get_indexdef(indexrelid) ~ '[(](_id, _job|_stream, _sequence)[)]$'";
 
+/// Whether the table `$1` has children, but stores our rows itself. A parent that routes rows to its children has another key.
+pub(super) const HAS_OWN_ROWS: &str = "SELECT FROM pg_class c JOIN pg_index ON indrelid = c.oid \
+    WHERE c.oid = to_regclass($1) AND relkind = 'r' AND relhassubclass AND indisprimary \
+    AND pg_get_indexdef(indexrelid) ~ '[(]_id, _job[)]$'";
+
 /// The type and comment of each column, by name.
 pub(super) type Existing = BTreeMap<String, (String, Option<String>)>;
 
