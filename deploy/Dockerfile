@@ -13,6 +13,8 @@ RUN apt-get update \
 COPY --from=build /dolomedes /usr/bin/dolomedes
 USER 10001:10001
 WORKDIR /data
+# The user has no home directory, and the key for the cookies of named crawls must outlast the container.
+ENV XDG_STATE_HOME=/data/.state
 VOLUME /data
 EXPOSE 7001 7080
 # A browser's processes become children of PID 1, which has to reap them.

@@ -25,6 +25,11 @@ pub trait Overflow: Send + Sync {
         true
     }
 
+    /// Where a body that it does not take is cut, as by a limit on its size.
+    fn max_held_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Adds the next bytes. An error fails the exchange.
     fn write(&self, bytes: &[u8]) -> io::Result<()>;
 
@@ -40,12 +45,14 @@ pub(super) struct Diversion<'a> {
     /// Present once it has accepted.
     start: Option<Bytes>,
     is_wanted: Option<bool>,
+    max_held_bytes: u64,
     pub(super) error: Option<io::Error>,
 }
 
 impl<'a> Diversion<'a> {
     pub(super) fn new(target: Option<&'a dyn Overflow>, headers: &'a HeaderMap) -> Self {
-        Self { target, headers, start: None, is_wanted: None, error: None }
+        let max_held_bytes = target.map_or(u64::MAX, Overflow::max_held_bytes);
+        Self { target, headers, start: None, is_wanted: None, max_held_bytes, error: None }
     }
 
     /// The overflow, if it has taken the body.
@@ -54,6 +61,9 @@ impl<'a> Diversion<'a> {
     }
 
     pub(super) fn has_enough(&mut self, intake: &BodyReceiver) -> bool {
+        if self.target.is_none() {
+            return intake.decoded().len() as u64 > self.max_held_bytes;
+        }
         let Some(target) = self.target.filter(|_| intake.decoded().len() > OVERFLOW_START_BYTES) else {
             return false;
         };

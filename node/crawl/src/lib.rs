@@ -17,6 +17,7 @@ pub mod post;
 mod reconcile;
 pub use dolomedes_robots as robots;
 mod schedule;
+mod seal;
 pub mod seeds;
 pub mod stages;
 pub mod status;

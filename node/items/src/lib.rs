@@ -10,6 +10,7 @@ mod gone;
 pub mod handlers;
 mod health;
 mod held;
+mod masked;
 mod pool;
 
 use std::{collections::HashSet, path::Path, sync::Arc};
@@ -34,6 +35,7 @@ pub use self::{
     gone::{GONE_FILE, Missed},
     health::{Health, Symptom, describe},
     held::Held,
+    masked::masked_rules,
     pool::submit as on_pool,
 };
 
@@ -87,11 +89,21 @@ impl RuleVersion {
 
 /// Identifies a rule file by its text, so that the id is the same on every node and in every command.
 pub fn version_id(text: &str) -> String {
-    blake3::hash(text.as_bytes()).to_hex()[..12].to_owned()
+    Bound::split(text).1.masks.unwrap_or_else(|| blake3::hash(text.as_bytes()).to_hex()[..12].to_owned())
+}
+
+/// Refuses a text from [`masked_rules`], which would send the mask in place of each secret.
+pub fn require_unmasked(text: &str) -> anyhow::Result<()> {
+    ensure!(
+        Bound::split(text).1.masks.is_none(),
+        "these rules were read with a `read` token, so their secrets are masked; read them with a `write` token"
+    );
+    Ok(())
 }
 
 /// The text of a rule file with these values for its `args`, each written as `NAME=VALUE`.
 pub fn with_args(text: &str, args: &[String]) -> anyhow::Result<String> {
+    require_unmasked(text)?;
     let (own, mut bound) = Bound::split(text);
     for arg in args {
         let (name, value) = arg.split_once('=').context("--arg needs the form NAME=VALUE")?;

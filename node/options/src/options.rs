@@ -499,7 +499,7 @@ options! {
     /// Divide the job's hosts among this many Raft groups, so that each node stores only a part of its frontier; this costs CPU time, and a job of one host gains nothing [default: 1]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     shards: Option<u32> [since 3],
-    /// Keep the job's results on this many nodes [default: 2; 1 with a single node, or if remote sinks get all the output]
+    /// Keep the job's results on this many nodes [default: 2, or 1 while the cluster has a single node besides workers]
     #[arg(long, value_name = "N", help_heading = "Cluster")]
     copies: Option<u32> [since 4, update 4
             "Keep the job's results on this many nodes, including those that it has already"],

@@ -80,6 +80,25 @@ pub fn is_credential(name: &str) -> bool {
     SECRET_WORDS.iter().any(|word| name.to_ascii_lowercase().contains(word))
 }
 
+/// Whether HTTP defines a header as a statement about the client or the wanted response, which anyone may see.
+pub fn is_public_header(name: &str) -> bool {
+    const NAMES: [&str; 11] = [
+        "accept",
+        "cache-control",
+        "connection",
+        "dnt",
+        "from",
+        "host",
+        "pragma",
+        "priority",
+        "range",
+        "upgrade-insecure-requests",
+        "user-agent",
+    ];
+    let name = name.trim().to_ascii_lowercase();
+    NAMES.contains(&&*name) || ["accept-", "if-", "sec-"].iter().any(|start| name.starts_with(start))
+}
+
 /// Masks the value of a `Name: value` line if the name suggests a credential.
 pub fn header(line: &str) -> String {
     match line.split_once(':') {

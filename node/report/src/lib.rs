@@ -251,7 +251,10 @@ impl Report {
             let digits = number.to_string();
             digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect::<Vec<_>>().join(",")
         });
-        Ok(templates.render_str(include_str!("page.html"), minijinja::value::Serde(self))?)
+        // The page is meant to be passed on.
+        let mut values = serde_json::to_value(self)?;
+        notice::mask_urls(&mut values);
+        Ok(templates.render_str(include_str!("page.html"), minijinja::value::Serde(values))?)
     }
 }
 

@@ -129,8 +129,8 @@ impl Notice<'_> {
     }
 }
 
-/// Masks the secrets in every URL of a message, wherever it stands.
-fn mask_urls(value: &mut Value) {
+/// Masks the secrets in every URL of a message or a report, wherever it stands.
+pub(crate) fn mask_urls(value: &mut Value) {
     match value {
         Value::String(text) => *text = redact::urls_in(text),
         Value::Array(values) => values.iter_mut().for_each(mask_urls),

@@ -21,6 +21,9 @@ pub struct Bound {
     /// The text of each, by the name that the rule file gives it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, String>,
+    /// If the file's secrets are masked, the version of the original.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub masks: Option<String>,
 }
 
 impl Bound {

@@ -21,7 +21,8 @@ const ENDINGS: [&str; 12] = [
     "refreshtoken",
 ];
 
-fn is_secret(name: &str) -> bool {
+/// Whether the name of a field suggests a password or a key.
+pub fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let words: Vec<&str> =
         name.split(|c: char| !c.is_ascii_alphabetic()).filter(|word| !word.is_empty()).collect();

@@ -111,7 +111,7 @@ pub(super) fn run(
     let save = save.map(|path| Save::new(path, &config)).transpose()?;
     let retention =
         (config.run.keep.is_some() && config.run.every_ms.is_none() && !parent).then(|| config.clone());
-    identity::confirm_joining(&config)?;
+    identity::confirm_joining(&mut config)?;
     let notifier = config.notify.clone().map(|target| Notifier::new(target, &config)).transpose()?;
     if let Some(notifier) = &notifier {
         notifier.begin(&config)?;

@@ -109,6 +109,9 @@ pub(super) struct NodeArgs {
     /// Number of snapshots to keep
     #[arg(long, value_name = "N", default_value_t = 28, requires = "snapshots", value_parser = super::snapshot::keep)]
     keep_snapshots: usize,
+    /// Leave the results of jobs out of the snapshots
+    #[arg(long, requires = "snapshots")]
+    snapshots_without_results: bool,
     #[command(flatten)]
     job_policy: PolicyFlags,
     /// Let the jobs with --sign use this file from `dolomedes key create`; set it on every node
@@ -233,6 +236,7 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
         place,
         every_ms: args.snapshot_every,
         keep: args.keep_snapshots,
+        without_results: args.snapshots_without_results,
     });
     let backups = remembered::backups(dir.path(), given)?;
     let store = backups.as_ref().map(|backups| open_store(&backups.place)).transpose()?;
@@ -289,7 +293,9 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let registering = args.zone.map(|zone| tokio::spawn(register_zone(node.clone(), zone)));
     let working = tokio::spawn(server.clone().run_jobs());
     let saving = store.zip(backups).map(|(store, backups)| {
-        tokio::spawn(schedule::run(snapshotter, store, Duration::from_millis(backups.every_ms), backups.keep))
+        let (every, keep) = (Duration::from_millis(backups.every_ms), backups.keep);
+        let results = (!backups.without_results).then(|| server.store.clone());
+        tokio::spawn(schedule::run(snapshotter, schedule::Schedule { store, every, keep, results }))
     });
     let evicting = args.evict_workers_after.map(|ms| {
         tokio::spawn(scaling::evict_workers(node.clone(), server.store.clone(), Duration::from_millis(ms)))

@@ -22,7 +22,7 @@ pub(super) struct SnapshotArgs {
 
 #[derive(Subcommand)]
 enum SnapshotCommand {
-    /// Save a consistent snapshot of the cluster state and print its name
+    /// Save a consistent snapshot of the cluster and its results, and print its name; uploads only the results that are new
     Save {
         #[command(flatten)]
         to: To,
@@ -35,8 +35,11 @@ enum SnapshotCommand {
         /// Copy the replicas that the answering node has or can reach, which works without a quorum but may lack recent writes
         #[arg(long, conflicts_with = "keep")]
         local: bool,
-        /// Also save the results of all jobs, so that a restore need not fetch them again; uploads only what is new
+        /// Leave out the results of jobs, so that a restore fetches their pages again
         #[arg(long)]
+        without_results: bool,
+        /// Save the results of jobs, which is the default
+        #[arg(long, conflicts_with = "without_results")]
         with_results: bool,
         /// Print one JSON object
         #[arg(long)]
@@ -112,7 +115,7 @@ async fn surviving_results(
 
 async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
     Ok(match command {
-        SnapshotCommand::Save { to, into, keep, local, with_results, json } => {
+        SnapshotCommand::Save { to, into, keep, local, without_results, with_results: _, json } => {
             let client = to.client()?;
             let store = SnapshotStore::open(&into, true)?;
             let mut said = std::time::Instant::now();
@@ -122,11 +125,13 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                     eprintln!("{} of results saved so far", HumanBytes(bytes));
                 }
             };
-            let results = match (with_results, local) {
-                (false, _) => None,
-                (true, false) => Some(Results::list(&client, progress).await?),
-                (true, true) => Some(surviving_results(&client, progress).await?),
+            let results = match (without_results, local) {
+                (true, _) => Ok(None),
+                (false, false) => Results::list(&client, progress).await.map(Some),
+                (false, true) => surviving_results(&client, progress).await.map(Some),
             };
+            let results =
+                results.context("nothing was saved; --without-results saves all but the results of jobs")?;
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
             let saved = save(&store, parts, keep, results).await?;
@@ -134,11 +139,6 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                 eprintln!(
                     "warning: the groups were not copied at one moment; a restored job with shards can lack links, unless it fetches \
                      all its pages again"
-                );
-            }
-            if local && !with_results {
-                eprintln!(
-                    "warning: the snapshot lacks the results of jobs; pass --with-results to keep those that have survived"
                 );
             }
             let output = if json {
@@ -152,7 +152,7 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                     HumanBytes(saved.manifest.bytes()),
                     saved.manifest.groups.len()
                 );
-                if with_results {
+                if !without_results {
                     eprintln!("saved {} of new results", HumanBytes(saved.new_result_bytes));
                 }
                 saved.name

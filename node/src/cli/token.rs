@@ -163,7 +163,7 @@ async fn create(
         match role {
             Some(role) => eprintln!("it has the {} role", role.name()),
             None => eprintln!(
-                "it has the admin role, so it can manage tokens and remove nodes; limit it with --role read or --role write"
+                "it has the admin role, so it can manage tokens and remove nodes; limit it with --role"
             ),
         }
     }
@@ -228,7 +228,7 @@ fn as_json(tokens: &[v1::TokenInfo], is_old: impl Fn(&v1::TokenInfo) -> bool) ->
 
 fn as_text(tokens: &[v1::TokenInfo], is_old: impl Fn(&v1::TokenInfo) -> bool) -> String {
     let mut lines = vec![format!(
-        "{:<width$}  {:<6}  {:<12}  {:<9}  {:<5}  label",
+        "{:<width$}  {:<6}  {:<12}  {:<9}  {:<10}  label",
         "id",
         "kind",
         "expires in",
@@ -238,7 +238,7 @@ fn as_text(tokens: &[v1::TokenInfo], is_old: impl Fn(&v1::TokenInfo) -> bool) ->
     )];
     for token in tokens {
         lines.push(format!(
-            "{}  {:<6}  {:<12}  {:<9}  {:<5}  {}{}",
+            "{}  {:<6}  {:<12}  {:<9}  {:<10}  {}{}",
             short(&token.hash),
             kind(token),
             token.left_ms.map_or("never".to_owned(), span),

@@ -92,19 +92,33 @@ def test_word_document():
     read(file.getvalue()[:200], kind=kind.removesuffix(".main+xml")).has(content=None).has_note("cannot read")
 
 
-def test_word_labels_that_are_hidden_or_not_stored():
-    def clause(content, mark=""):
-        return f'<w:p><w:pPr><w:numPr><w:numId w:val="1"/></w:numPr>{mark}</w:pPr>{content}</w:p>'
+def clause(content, mark=""):
+    return f'<w:p><w:pPr><w:numPr><w:numId w:val="1"/></w:numPr>{mark}</w:pPr>{content}</w:p>'
 
+
+def word_list(body, numerals=""):
     names, file = f'xmlns:w="{SCHEMAS}/wordprocessingml/2006/main"', io.BytesIO()
-    level = '<w:lvl w:ilvl="0"><w:start w:val="1"/><w:lvlText w:val="(%1)"/></w:lvl>'
-    body = clause("", "<w:rPr><w:vanish/></w:rPr>") + clause('<w:fldSimple w:instr="LISTNUM"/><w:r><w:t>Rent</w:t></w:r>')
+    level = f'<w:lvl w:ilvl="0"><w:start w:val="1"/>{numerals}<w:lvlText w:val="(%1)"/></w:lvl>'
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("[Content_Types].xml", f'<Types xmlns="{SCHEMAS}/package/2006/content-types"/>')
         archive.writestr("word/document.xml", f"<w:document {names}><w:body>{body}</w:body></w:document>")
         lists = f'<w:abstractNum w:abstractNumId="0">{level}</w:abstractNum><w:num w:numId="1"><w:abstractNumId w:val="0"/></w:num>'
         archive.writestr("word/numbering.xml", f"<w:numbering {names}>{lists}</w:numbering>")
-    read(file.getvalue()).has(content="- (2) Rent").has_note("LISTNUM")
+    return file.getvalue()
+
+
+def test_word_labels_that_are_hidden_or_not_stored():
+    body = clause("", "<w:rPr><w:vanish/></w:rPr>") + clause('<w:fldSimple w:instr="LISTNUM"/><w:r><w:t>Rent</w:t></w:r>')
+    read(word_list(body)).has(content="- (2) Rent").has_note("LISTNUM")
+
+
+def test_word_labels_in_other_numerals_are_kept_or_noted():
+    def labelled(system):
+        return read(word_list(clause("<w:r><w:t>Rent</w:t></w:r>"), f'<w:numFmt w:val="{system}"/>'))
+
+    labelled("aiueoFullWidth").has(content="- (ア) Rent", notes=[])
+    labelled("decimalFullWidth").has(content="- (1) Rent", notes=[])
+    labelled("hebrew1").has(content="- (1) Rent").has_note("other numerals")
 
 
 def test_other_documents_get_a_note_and_other_files_do_not():

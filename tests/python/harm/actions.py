@@ -1,6 +1,8 @@
-"""A crawl with credentials leaves the site as it was."""
+"""A crawl leaves the site as it was."""
 
 import json
+
+import pytest
 
 from kit import Site, contains, dolomedes, html, links, redirect, write_file
 from render.harness import ALWAYS, Crawl, app, crawl, rule_file
@@ -34,13 +36,40 @@ def test_links_assets_and_redirects_that_act_are_skipped_and_told():
 
 
 def test_a_known_action_is_skipped_once_the_crawl_has_credentials():
-    site = Site({"/": html(links(TRASH) + "<a href=/x data-confirm=Sure></a>")}, default=html("Page"))
+    site = Site({"/": html(links("/posts/7/trash"))}, default=html("Page"))
     job = crawl(site.url())
     assert "read-only" not in job.stderr
     job.run(*COOKIE, "--refresh")
-    assert len(site.requests("/post.php")) == len(site.requests("/x")) == 1
+    assert len(site.requests("/posts/7/trash")) == 1
     assert [record["error"] for record in job.records() if "trash" in record["url"]] == [None, "action"]
     contains(job.stderr, "--follow-action")
+
+
+def test_a_crawl_without_credentials_skips_only_evident_actions():
+    pages = ["/p/7/lock", "/api/delete", "/products/remove-stains/7", "/logout", "/p/7/reviews"]
+    marked = "<a href=/x?7 onclick='return confirm(1)'></a><a href=/posts/2 data-method=delete></a><a href=/p/7/reviews class=btn></a>"
+    site = Site({"/": html(links("/tickets/7/delete", "/index.php?action=delete&id=7", *pages[:-1]) + marked)}, default=html("Page"))
+    contains(crawl(site.url()).stderr, "/tickets/*/delete", "--follow-action", but_not=["read-only"])
+    assert requested(site) == set(pages)
+
+
+@pytest.mark.parametrize(
+    "link", ["<a href=/t/{0}/?take>", "<a href=/t/{0}/claim class=btn>", "<a href='/t/{0}/?assign=me' role=button>", "<a href=/t/{0}/mine><button>"]
+)
+def test_a_login_presses_no_button(link):
+    buttons = "<a class=btn href='/?page=2'></a><a class=btn href='/t/{0}/'></a><a class=btn href='/t/{0}/history'></a>"
+    site = Site({"/": html("".join((link + "</a>" + buttons).format(number) for number in (1, 2)))}, default=html("Page"))
+    crawl(site.url(), *COOKIE)
+    found = {request.url.partition(str(site.port))[2] for request in site.log}
+    assert found == {"/", "/robots.txt", "/?page=2", "/t/1/", "/t/2/", "/t/1/history", "/t/2/history"}
+
+
+def test_a_button_that_a_rule_wants_is_followed_or_reported():
+    site = Site({"/": html("<a class=btn href=/orders/1/lines></a>")}, default=html("Page"))
+    rule = {"name": "order", "match": {"url": "/orders/"}, "fields": {"title": {"css": "title"}}}
+    summary = json.loads(Crawl(site.url(), *COOKIE, "--rules", rule_file(rule), "--json").start().finish().stdout)
+    assert "pages_withheld" in [shortfall["kind"] for shortfall in summary["shortfalls"]] and not requested(site)
+    assert crawl(site.url(), *COOKIE, "--rules", rule_file(rule, {"name": "front", "follow": [{"css": "a"}]})).data("order")
 
 
 def test_seeds_and_built_requests_are_sent_in_every_round_but_selected_links_are_not():

@@ -70,13 +70,15 @@ def test_the_client_certificate_stays_with_the_site():
     equal(shown, {(site, True), (other, False)})
 
 
-def test_a_notification_has_no_key_of_a_url():
+def test_notifications_and_reports_have_no_key_of_a_url():
     folder, chat, api = Folder(), Site(default=Response("ok")), Site()
     rule = {"name": "row", "key": ["id"], "fields": {name: {"json": f"$.{name}"} for name in ["id", "price", "link"]}}
     for price in 5, 4:
         api.routes["/"] = json_response({"id": 1, "price": price, "link": f"See https://a.test/?page=2&token={SECRET}{price} now"})
         folder.fetch("crawl", api.url(f"/?api_key={SECRET}"), "--rules", rule_file(rule), "--refresh", "--notify", chat.url("/hook"))
     contains(chat.log[1].body.decode(), "?page=2&token=REDACTED now", "api_key=REDACTED", but_not=[SECRET[:8]])
+    folder.run("report")
+    contains((folder.path / "dolomedes-out/report.html").read_text(), "api_key=REDACTED", but_not=[SECRET[:8]])
 
 
 def test_the_process_list_has_no_token():
@@ -175,6 +177,24 @@ def test_a_workbook_with_a_sheet_of_the_user_is_not_replaced():
         equal(path.read_bytes(), content)
 
 
+@pytest.mark.parametrize(("cell", "value"), [("Z1", "note"), ("B1", "note"), ("Z2", "=A2")])
+def test_a_workbook_with_a_column_of_the_user_is_not_replaced(cell, value):
+    folder, site = Folder(), Site({"/": html("<h1>Oak</h1>")})
+    path = folder.path / "shop.xlsx"
+
+    def save(fields, **expected):
+        return folder.fetch("scrape", site.url(), "--rules", rule_file({**DESK, "fields": fields}), "-o", path, **expected)
+
+    save({**DESK["fields"], "former": {"css": "h1"}})
+    openpyxl.load_workbook(path).save(path)
+    save(DESK["fields"])
+    book = openpyxl.load_workbook(path)
+    book["desk"][cell] = value
+    book.save(path)
+    contains(save(DESK["fields"], code=1).stderr, "your column")
+    equal(openpyxl.load_workbook(path)["desk"][cell].value, value)
+
+
 def test_the_database_of_an_earlier_release_may_lose_a_field():
     folder, site = Folder(), Site({"/": html("<h1>Oak</h1>")})
     database = sqlite3.connect(folder.path / "shop.db")
@@ -194,3 +214,79 @@ def test_a_table_that_inherits_from_ours_keeps_its_rows():
         database.sql(damage)
         assert not spider.round()
         equal([int(database.sql(f"SELECT count(*) FROM ONLY {table}")) for table in ["items_product", "archive"]], [9, 10])
+
+
+def test_a_header_of_a_step_without_hosts_stays_with_the_site():
+    other = Site(default=html("Other"))
+    site = Site({"/": html(links(other.url("/page")))})
+    Folder().fetch("check", site.url(), "--middleware", json.dumps({"headers": {"X-Access-Code": SECRET, "Accept-Language": "de"}}))
+    equal((seen(site), seen(other)), ({(SECRET, "de")}, {(None, "de")}))
+
+
+@pytest.mark.parametrize("more", [[], ["--fresh"], ["--seeds", "seeds"]])
+def test_an_unnamed_crawl_leaves_that_of_another_site_alone(more):
+    folder, oak, elm = Folder(), Site(default=html("Oak")), Site(default=html("Elm"))
+    (folder.path / "seeds").write_text(elm.url("/2"))
+    folder.fetch("crawl", oak.url())
+    before = folder.files("dolomedes-out")
+    contains(folder.fetch("crawl", elm.url(), *more, code=2).stderr, str(oak.port), "--name")
+    equal((folder.files("dolomedes-out"), elm.log), (before, []))
+
+    folder.fetch("crawl", oak.url("/more"), "--fresh")
+    folder.fetch("crawl", elm.url(), *more, "--data-dir", "dolomedes-data")
+
+
+@pytest.mark.parametrize("names", [("oak", "elm"), (None, None), (None, "elm")])
+def test_two_crawls_keep_their_rows_in_one_database(names):
+    database, rules = Postgres(), rule_file({"name": "desk", "key": ["sku"], "fields": {"sku": {"css": "b"}, "wood": {"css": "i"}}})
+    crawls = [(Folder(), Site({"/": html(f"<b>1</b><i>{wood}</i>")}), wood, name) for wood, name in zip(["oak", "elm"], names)]
+
+    for how in "--refresh", "--refresh", "--fresh", "anew":
+        for folder, site, wood, name in crawls[:: -1 if how == "anew" else 1]:
+            command = ["crawl", site.url("/", f"{wood}.test"), "--rules", rules, "--sink", database.url, "--strict"]
+            command += ["--name", name] if name else []
+            Folder().fetch(*command) if how == "anew" else folder.fetch(*command, how)
+        equal(database.sql("SELECT _job, wood FROM items_desk ORDER BY 1").split(), ["crawl|oak", f"crawl:{names[1] or 'elm.test'}|elm"])
+
+
+def test_an_exclusion_holds_for_seeds_and_sitemaps():
+    kept = Site(default=html("Kept"))
+    kept.routes["/robots.txt"] = Response(f"Sitemap: {kept.url('/private/map.xml')}", content_type="text/plain")
+    cluster, other = Cluster(1), Site(default=html(links("/a")))
+    cluster("job", "submit", "--name", "web", "--seed", kept.url("/start?page=1"), "--seed", other.url(), *LOCAL, "--delay", 0, "--wait")
+    contains(cluster("job", "update", "web", "--exclude", "/start", code=None).stderr, "nothing was changed", "--remove-seed")
+
+    cluster("job", "update", "web", "--exclude", f":{other.port}/", "--exclude", "/private/")
+    kept.log.clear(), other.log.clear()
+    cluster("job", "refresh", "web", "--wait")
+    equal(({request.path for request in kept.log} - {"/robots.txt"}, other.log), ({"/start"}, []))
+
+
+def test_a_token_for_one_purpose_can_do_nothing_else():
+    cluster = Cluster(2, tls=True)
+    cluster("queue", "create", "orders")
+    cluster("job", "submit", "--name", "shop", "--seed", Site().url(), *LOCAL)
+    own = {
+        "produce": [["queue", "put", "orders", "one"]],
+        "consume": [["queue", "take", "orders", "--limit", 1]],
+        "coordinate": [["registry", "set", "a", "1"], ["lock", "run", "a", "--", "true"]],
+    }
+    others = [["job", "delete", "shop", "--yes"], ["job", "show", "shop"], ["checkpoint", "get", "job/shop/rules"], ["queue", "list"]]
+
+    for role, allowed in own.items():
+        token = cluster("cluster", "token", "create", "--role", role).stdout.strip()
+        for command in [*others, *(command for commands in own.values() for command in commands)]:
+            run = dolomedes(*command[:2], "--to", cluster.nodes[1].address, "--token", token, *command[2:])
+            done = run.finish(0 if command in allowed else None)
+            assert (f"the token has the {role} role" in done.stderr) == (command not in allowed), (role, command, done.stderr)
+        contains(cluster("cluster", "token", "list").stdout, role)
+        cluster("cluster", "token", "revoke", token)
+
+
+def test_download_cuts_a_huge_page_but_not_a_huge_file():
+    body = b"<!--" + b"x" * (70 << 20)
+    site = Site({"/": html(links("/page", "/film")), "/page": Response(body, content_type="text/html"), "/film": Response(b"\0" + body, content_type="video/mp4")})
+    folder = Folder()
+    shortfalls = json.loads(folder.fetch("download", site.url(), "-o", "copy", "--json").stdout)["shortfalls"]
+    equal([(it["count"], it["url"]) for it in shortfalls], [(1, site.url("/page"))])
+    equal([path.stat().st_size for path in folder.path.glob("copy/film*")], [len(body) + 1])

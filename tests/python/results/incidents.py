@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from kit import Response, Site, dolomedes, temporary_directory, wait_for
+from kit import Node, Response, Site, dolomedes, temporary_directory, wait_for
 from render.harness import Crawl
 from results.harness import RULES, ShopCluster, Shop, content
 
@@ -13,7 +13,7 @@ from results.harness import RULES, ShopCluster, Shop, content
 def back_up_and_restore(store):
     cluster, shop, data = ShopCluster(2), Shop(), temporary_directory() / "data"
     cluster.submit(shop, "--warc", "--shards", 2, "--rules-text", RULES, "--wait")
-    save = ["snapshot", "save", "--into", store, "--with-results", "--keep", 1]
+    save = ["snapshot", "save", "--into", store, "--keep", 1]
     assert cluster.json(*save)["new_result_bytes"] > 0
     assert cluster.json(*save)["new_result_bytes"] == 0
     cluster("job", "refresh", "shop", "--wait")
@@ -33,6 +33,31 @@ def test_a_snapshot_with_results_is_incremental_and_nothing_is_fetched_again():
     store = temporary_directory()
     back_up_and_restore(store)
     assert not list(store.glob("*/*.pack"))
+
+
+def test_a_scheduled_snapshot_has_the_results_or_says_why_not():
+    store, shop = temporary_directory(), Shop()
+    cluster = ShopCluster(2, "--snapshots", store, "--snapshot-every", "1s", "--keep-snapshots", 2, bootstrap=["--voters", 1])
+    cluster.submit(shop, "--copies", 1, "--wait")
+
+    def listed():
+        # Retention may delete a snapshot while it is being listed.
+        return json.loads(dolomedes("snapshot", "list", "--from", store, "--json").finish(None).stdout)["snapshots"]
+
+    wait_for("saved results", lambda: list(store.glob("*/*.pack")) and all(it["results"] for it in listed()))
+    assert cluster.nodes[1].files()
+    cluster.nodes[1].kill()
+    wait_for("a snapshot of the rest", lambda: {it["results"] for it in listed()} == {True, False})
+    assert "cannot save the results of job shop" in cluster.problem("snapshot")
+    assert "--without-results" in cluster("snapshot", "save", "--into", store, code=1).stderr
+
+
+def test_a_job_gets_a_second_copy_when_the_cluster_grows():
+    cluster = ShopCluster(1)
+    cluster.submit(Shop(), "--wait")
+    assert [part["wanted"] for part in cluster.json("job", "copies", "shop")["parts"]] == [1]
+    cluster.nodes.append(Node("--join", cluster.nodes[0].address))
+    assert [(part["wanted"], part["good"]) for part in cluster.json("job", "copies", "shop")["parts"]] == [(2, 2)]
 
 
 def test_a_clone_stops_itself_however_often_it_starts():

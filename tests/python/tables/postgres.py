@@ -34,7 +34,7 @@ def test_a_table_follows_the_site_and_the_rules():
     database.sql("TRUNCATE items_product")
     assert not spider.round() and len(database.table()) == 9
     spider.round(how="--fresh")
-    contains(spider.stderr, "has rows of another crawl")
+    contains(spider.stderr, "has rows of an earlier run")
 
 
 def test_a_bad_row_is_set_aside():

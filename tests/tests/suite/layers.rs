@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use regex::Regex;
 
 /// From the bottom to the top.
-const CRAWL: &str = "politeness model frontier middleware config credentials seeds schedule status observe links \
+const CRAWL: &str = "seal politeness model frontier middleware config credentials seeds schedule status observe links \
     stages stages::s1_plan stages::s2_send stages::s3_judge stages::s4_render stages::s5_extract stages::s6_compare \
     stages::s7_commit reconcile crawl post";
 const RESULTS: &str = "fault record state stored lines items retention";

@@ -5,9 +5,12 @@ use std::{
     path::PathBuf,
 };
 
+use anyhow::Context as _;
 use dolomedes_document::{url::scope::ScopeKind, usage::Purpose};
 use dolomedes_options::JobOptions;
 use serde::{Deserialize, Serialize};
+
+use crate::seal;
 
 /// The persistent settings of a crawl, which determine its URLs and its output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +89,22 @@ impl History {
 }
 
 impl JobSpec {
+    /// The stored form. With `seals`, the logins of the seeds are [sealed](seal).
+    pub(crate) fn encode(&self, seals: bool) -> anyhow::Result<Vec<u8>> {
+        let mut stored = self.clone();
+        if seals {
+            stored.seeds = self.seeds.iter().map(|seed| seal::close_login(seed)).collect();
+        }
+        Ok(serde_json::to_vec(&stored)?)
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Self> {
+        let mut spec: Self = serde_json::from_slice(bytes)
+            .context("this release cannot read the job spec in the data directory")?;
+        spec.seeds = spec.seeds.iter().map(|seed| seal::open_login(seed)).collect();
+        Ok(spec)
+    }
+
     pub(super) fn new(seeds: Vec<String>, options: &JobOptions, renders: bool, out: PathBuf) -> Self {
         Self {
             seeds,

@@ -29,11 +29,18 @@ pub use self::{
     run::{DEFAULT_CONCURRENCY, Reach, RunConfig},
 };
 
+/// The data directory of a crawl with `--name`, inside its output directory.
+pub const STATE_DIR: &str = ".dolomedes-state";
+
 /// The resolved configuration of a crawl.
 #[derive(Clone, Debug)]
 pub struct CrawlConfig {
     /// The directory for the crawl's state.
     pub data_dir: PathBuf,
+    /// Whether the user has chosen no data directory, which all such crawls in a working directory then share.
+    pub is_unnamed: bool,
+    /// Whether the state lies inside the directory of a `download`.
+    pub is_in_copy: bool,
     /// Delete state and output first.
     pub fresh: bool,
     /// Requeue the URLs that failed in earlier runs.
@@ -63,6 +70,16 @@ pub struct CrawlConfig {
 }
 
 impl CrawlConfig {
+    /// The crawl's `--name`, which is that of the directory that holds both its output and its state.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.job.out.file_name()?.to_str().filter(|_| self.data_dir == self.job.out.join(STATE_DIR))
+    }
+
+    /// Whether the state lies in a directory that the user may publish, so that its secrets are [sealed](crate::seal).
+    pub(crate) fn seals_state(&self) -> bool {
+        self.data_dir.starts_with(&self.job.out) || self.is_in_copy
+    }
+
     /// Whether remote sinks get all the output under these rules, so that a node's files are dispensable.
     pub fn is_all_remote(&self, version: Option<&dolomedes_items::RuleVersion>) -> bool {
         let has_downloads = version.is_some_and(|version| version.rules.downloads().next().is_some());

@@ -88,6 +88,7 @@ fn crawl(mut options: CrawlOptions, requests_file: Option<PathBuf>) -> anyhow::R
     }
     config.extract.requests_file = requests_file;
     Ok(CrawlConfig {
+        is_unnamed: options.data_dir.is_none(),
         fresh: options.fresh,
         retry_failed: options.retry_failed,
         refresh: options.refresh,
@@ -160,6 +161,8 @@ pub fn job(
     }
     Ok(CrawlConfig {
         data_dir,
+        is_unnamed: false,
+        is_in_copy: false,
         fresh: false,
         extract: extraction(options, version),
         sinks: SinkConfig::parse(options)?,

@@ -72,17 +72,6 @@ pub fn retire(removed: &mut Vec<String>, seed: &str) {
     }
 }
 
-/// Whether the patterns exclude a seed together with the rest of its host.
-pub fn is_wholly_excluded(seed: &str, patterns: &[String]) -> bool {
-    let (Ok(seed), Ok(scope)) = (Url::parse_as_written(seed), Scope::new(ScopeKind::Any, &[], &[], patterns))
-    else {
-        return false;
-    };
-    ["", "/", "/robots.txt"]
-        .iter()
-        .all(|path| seed.join_as_written(path).is_ok_and(|url| scope.is_excluded(&url)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,13 +91,6 @@ mod tests {
         ] {
             let retired = Retired::new(scope, &[removed.into()], &[remaining.into()]);
             assert_eq!(retired.covers_text(url), expected, "{scope} {removed} {remaining} {url}");
-        }
-    }
-
-    #[test]
-    fn only_a_pattern_for_the_whole_host_excludes_a_seed() {
-        for (pattern, expected) in [(r"a\.test", true), (r"\?", false), ("/x", false), ("b.test", false)] {
-            assert_eq!(is_wholly_excluded("http://a.test/x?q", &[pattern.into()]), expected, "{pattern}");
         }
     }
 }

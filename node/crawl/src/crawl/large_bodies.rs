@@ -16,6 +16,10 @@ use crate::{
 
 /// A larger body in memory is archived from a file too, because a spool record is limited to 512 MiB.
 const MAX_INLINE_BYTES: usize = 128 << 20;
+/// `download` has a high limit for the sake of files. A page is held in memory several times over, so it gets this share of the
+/// limit, but at least [`MIN_PAGE_BYTES`].
+const PAGE_SHARE: u64 = 16;
+const MIN_PAGE_BYTES: u64 = 64 << 20;
 
 pub(crate) struct LargeBodies {
     spool: Arc<Path>,
@@ -24,17 +28,20 @@ pub(crate) struct LargeBodies {
     are_all_read: bool,
     /// Whether it is enough to know that a file exists.
     are_cut: bool,
+    max_held_bytes: u64,
 }
 
 impl LargeBodies {
     /// `None` if no body can be that large.
     pub(crate) fn new(config: &CrawlConfig, spool: &Path) -> Option<Self> {
         let are_cut = config.run.reach.preset == Some(Preset::Check);
+        let is_download = matches!(config.run.reach.preset, Some(Preset::Copy | Preset::Files(_)));
+        let max_page_bytes = MIN_PAGE_BYTES.max(config.network.max_body / PAGE_SHARE);
         (are_cut || config.network.max_body > OVERFLOW_BYTES).then(|| Self {
             are_cut,
             spool: spool.into(),
-            are_all_stored: config.job.warc
-                || matches!(config.run.reach.preset, Some(Preset::Copy | Preset::Files(_))),
+            max_held_bytes: if is_download { max_page_bytes } else { u64::MAX },
+            are_all_stored: config.job.warc || is_download,
             are_all_read: config.network.middleware.has_custom_steps,
         })
     }
@@ -61,6 +68,7 @@ impl LargeBodies {
             reads,
             is_stored: self.are_all_stored || is_download,
             is_cut: self.are_cut,
+            max_held_bytes: self.max_held_bytes,
         })
     }
 
@@ -83,6 +91,7 @@ impl LargeBodies {
                 reads: Reads::Nothing,
                 is_stored: true,
                 is_cut: false,
+                max_held_bytes: u64::MAX,
             };
             body = Some(StreamedBody::create(&streaming, &response.body)?);
         }

@@ -5,6 +5,7 @@ mod advice;
 mod apply;
 mod driver;
 pub mod explain;
+mod identity;
 mod large_bodies;
 pub(crate) mod open;
 mod preflight;
@@ -130,8 +131,9 @@ async fn run_embedded(
     let started = Instant::now();
     let clock = Clock::start();
     // Mistakes in the options are reported before anything is touched, above all before --fresh.
-    let requester = Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)
+    let mut requester = Requester::new(&config.network, config.job.warc, config.run.retry_delay_ms, clock)
         .map_err(dolomedes_options::Usage)?;
+    requester.seals_cookies = config.seals_state();
     let seed_file = tokio::select! {
         biased;
         opened = seeding::open_file(&mut config) => opened.map_err(dolomedes_options::Usage)?,
@@ -148,12 +150,15 @@ async fn run_embedded(
         .transpose()
         .map_err(dolomedes_options::Usage)?;
     apply::check_seed_file(&config, seed_file.as_ref())?;
-    let offsets = (!config.fresh).then(|| config.data_dir.join("sinks"));
-    tokio::select! {
-        biased;
-        () = async {}, if config.run.only_reads => {}
-        checked = Box::pin(dolomedes_sink::sink::check_crawl(config.sink_settings(), offsets.as_deref(), JOB)) => checked?.into_iter().for_each(|warning| watch.notify(warning)),
-        () = stop.cancelled() => anyhow::bail!("stopped while checking the sinks; nothing was changed"),
+    identity::check_same_crawl(&config)?;
+    if !config.run.only_reads {
+        let crawl = identity::of(&config);
+        let checking = Box::pin(dolomedes_sink::sink::check_crawl(config.sink_settings(), &crawl));
+        let Some(checked) = stop.run_until_cancelled(checking).await.transpose()? else {
+            anyhow::bail!("stopped while checking the sinks; nothing was changed");
+        };
+        checked.warnings.into_iter().for_each(|warning| watch.notify(warning));
+        config.sinks.set_row_jobs(checked.row_jobs);
     }
     let node = open::embedded(&config, &watch, clock).await?;
     let failed = node.failed();
@@ -326,7 +331,7 @@ fn scheduler_for(
     if let Some(node) = frontier.node() {
         scheduler.set_node(node);
     }
-    if stages.links.actions.is_some() {
+    if !stages.links.actions.is_anonymous {
         scheduler.set_login(vec![run.follow_actions.clone(), run.safe_links.clone()]);
     }
     scheduler.set_retry_delay(run.retry_delay_ms);
@@ -406,7 +411,7 @@ async fn work_on(
     let end = if already_finished {
         Ok(End::Finished)
     } else {
-        if rules.actions.is_some() {
+        if !rules.actions.is_anonymous {
             requester.credentials.has_others = true;
             if (!config.output.quiet || !embedded) && config.run.safe_links.patterns().is_empty() {
                 watch.announce(&dirs.job, clock.now_ms(), actions::ADVICE.to_owned());

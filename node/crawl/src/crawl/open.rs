@@ -315,15 +315,14 @@ pub(crate) async fn take_job(
         let create = Command::CreateQueue {
             name: JOB.to_owned(),
             config: rules,
-            spec: Bytes::from(serde_json::to_vec(&spec)?),
+            spec: Bytes::from(spec.encode(config.seals_state())?),
         };
         let reply = group.submit(create).await.context("cannot create the job")?;
         let Reply::Queue { queue, .. } = reply else { bail!("cannot create the job: {reply:?}") };
         recrawl::begin(&frontier, &frontier.info(queue).await?, schedule, false).await?;
         return Ok((AttachedJob { queue, spec, before: None }, false));
     };
-    let mut spec: JobSpec = serde_json::from_slice(&spec)
-        .context("this release cannot read the job spec in the data directory")?;
+    let mut spec = JobSpec::decode(&spec)?;
     for difference in apply::update(&mut spec, config)? {
         watch.notify(difference.to_string());
     }
@@ -346,8 +345,11 @@ pub(crate) async fn take_job(
     {
         frontier.submit(Step::Request(()).to_command(queue)).await?;
     }
-    let configure =
-        Command::ConfigureQueue { queue, config: rules, spec: Some(Bytes::from(serde_json::to_vec(&spec)?)) };
+    let configure = Command::ConfigureQueue {
+        queue,
+        config: rules,
+        spec: Some(Bytes::from(spec.encode(config.seals_state())?)),
+    };
     let reply = group.submit(configure).await.context("cannot resume the job")?;
     ensure!(reply == Reply::Done, "cannot resume the job: {reply:?}");
     Ok((AttachedJob { queue, spec, before: Some(info.state) }, refreshes))

@@ -1,14 +1,17 @@
-//! Decides which URLs a crawl with credentials leaves alone, because they may change the site. A core.
+//! Decides which URLs a crawl leaves alone, because they may change the site. A core.
 
-use dolomedes_document::url::{
-    action::{self, Sign},
-    pattern::UrlPatterns,
+use dolomedes_document::{
+    scan::action_links::Mark,
+    url::{
+        action::{self, Sign},
+        pattern::UrlPatterns,
+    },
 };
 use dolomedes_sink::record::SkipReason;
 use http::Method;
 use url::{Position, Url};
 
-use crate::config::CrawlConfig;
+use crate::{config::CrawlConfig, credentials};
 
 /// Said once when a crawl with credentials starts.
 pub(crate) const ADVICE: &str = "note: this crawl has credentials. It skips links that look like actions, but cannot \
@@ -16,16 +19,19 @@ pub(crate) const ADVICE: &str = "note: this crawl has credentials. It skips link
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ActionGuard {
+    /// Whether the crawl has neither credentials nor `--safe-link`. It then skips only the links that evidently are actions.
+    pub is_anonymous: bool,
     follows_logout: bool,
     /// The patterns of `--follow-action`.
     allowed: UrlPatterns,
-    /// Those of `--safe-link`.
+    /// If any pattern is set, a link that matches none is skipped as a possible action.
     safe: UrlPatterns,
 }
 
 impl ActionGuard {
     pub(crate) fn new(config: &CrawlConfig) -> Self {
         Self {
+            is_anonymous: !credentials::are_in_crawl(config) && config.run.safe_links.patterns().is_empty(),
             follows_logout: config.run.follow_logout,
             allowed: config.run.follow_actions.clone(),
             safe: config.run.safe_links.clone(),
@@ -34,13 +40,24 @@ impl ActionGuard {
 
     /// Why a discovered URL is skipped.
     pub(crate) fn check(&self, url: &Url) -> Option<SkipReason> {
+        if self.is_anonymous {
+            return self.judge(url, action::is_evident(url).then_some(Sign::Verb)?);
+        }
         let is_unnamed = !self.safe.patterns().is_empty() && !self.safe.is_match(url);
         self.judge(url, action::sign(url).or(is_unnamed.then_some(Sign::Verb))?)
     }
 
-    /// The same for a link whose markup shows an action.
-    pub(crate) fn check_marked(&self, url: &Url) -> Option<SkipReason> {
-        self.judge(url, action::sign(url).unwrap_or(Sign::Verb))
+    /// Why a link is skipped whose markup has this mark.
+    pub(crate) fn check_marked(&self, url: &Url, mark: Mark) -> Option<SkipReason> {
+        if mark == Mark::Button && (self.is_anonymous || self.safe.is_match(url) || !action::is_command(url))
+        {
+            return None;
+        }
+        let sign = action::sign(url).unwrap_or(Sign::Verb);
+        if self.is_anonymous && sign == Sign::Logout {
+            return None;
+        }
+        self.judge(url, sign)
     }
 
     /// The same for a request of a page's script. Those often send a token only to read.
@@ -48,7 +65,7 @@ impl ActionGuard {
         if matches!(*method, Method::GET | Method::HEAD | Method::POST) {
             self.judge(url, action::sign(url).filter(|sign| *sign != Sign::Token)?)
         } else {
-            self.check_marked(url).filter(|_| method != Method::OPTIONS)
+            self.check_marked(url, Mark::Method).filter(|_| method != Method::OPTIONS)
         }
     }
 

@@ -37,7 +37,6 @@ use super::{
 };
 use crate::{
     config::{CrawlConfig, JobSpec, Preset, Reach, retired::Retired},
-    credentials,
     model::{
         contents::short,
         known::{self, KnownCache},
@@ -93,8 +92,9 @@ pub(crate) struct LinkRules {
     pub agent: String,
     /// Key of the fingerprint hash.
     pub hash_seed: u64,
-    /// Present if the crawl has credentials.
-    pub actions: Option<ActionGuard>,
+    pub actions: ActionGuard,
+    /// Whether the requests of rules have secrets that the frontier must not show.
+    seals_requests: bool,
     /// Fingerprints of the links that asked for confirmation. An earlier run may have queued them.
     pub confirmed: KnownCache,
     /// Whether visits have inventories, which needs rules.
@@ -166,8 +166,9 @@ impl LinkRules {
             (SkipReason::Exclude, !job.exclude.is_empty()),
         ];
         Ok(Self {
-            actions: (credentials::are_in_crawl(config) || !config.run.safe_links.patterns().is_empty())
-                .then(|| ActionGuard::new(config)),
+            actions: ActionGuard::new(config),
+            seals_requests: config.seals_state()
+                && config.extract.rules.as_deref().is_some_and(dolomedes_rules::secrets::are_in_rules),
             scope: scope_of(job, &canonical)?,
             canonical,
             scope_kind: job.scope,
@@ -211,9 +212,9 @@ impl LinkRules {
         })
     }
 
-    /// Why a discovered URL must not be requested under the crawl's login.
+    /// Why a discovered URL must not be requested.
     pub(crate) fn action(&self, url: &Url) -> Option<SkipReason> {
-        self.actions.as_ref()?.check(url)
+        self.actions.check(url)
     }
 
     /// The canonical form of a page's URL.
@@ -261,6 +262,11 @@ impl LinkRules {
         if self.walks && self.walked_round.fetch_max(round, Ordering::Relaxed) < round {
             self.known.clear();
         }
+    }
+
+    fn details(&self, spelling: Option<&str>, request: &Request) -> Details {
+        let details = Details::new(spelling, request);
+        if self.seals_requests { details.seal() } else { details }
     }
 
     /// `None` if the frontier cannot hold the message.

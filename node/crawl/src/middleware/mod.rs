@@ -261,6 +261,10 @@ pub struct Chain {
     steps: Vec<Step>,
     /// Whether a built-in step sends a login, a token or cookies.
     pub(crate) has_credentials: bool,
+    /// The headers of the steps whose values may be secrets.
+    pub(crate) private_headers: Vec<http::HeaderName>,
+    /// The private headers of the steps without `hosts`.
+    pub(crate) unbound_headers: Vec<http::HeaderName>,
     /// The host patterns of those steps, and the origins of their login pages.
     pub(crate) named_hosts: Vec<String>,
     /// Each `encoding` with its hosts, because what a body yields depends on them.

@@ -243,6 +243,10 @@ impl Step {
             !hosts.is_empty() || !headers.values().any(HeaderValue::is_sensitive),
             "its credentials would go to every site; name their recipients with `hosts`"
         );
+        for name in headers.keys().filter(|name| !redact::is_public_header(name.as_str())) {
+            chain.private_headers.push(name.clone());
+            chain.unbound_headers.extend(hosts.is_empty().then(|| name.clone()));
+        }
         if headers.values().any(HeaderValue::is_sensitive)
             || self.0.keys().any(|key| key.starts_with("cookies-") || key == "login")
         {

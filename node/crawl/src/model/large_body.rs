@@ -61,6 +61,8 @@ pub(crate) struct Streaming {
     pub is_stored: bool,
     /// Whether only its start is read.
     pub is_cut: bool,
+    /// Where a body is cut that has to be in memory.
+    pub max_held_bytes: u64,
 }
 
 /// A streamed body. Its methods wait for the disk.
@@ -163,6 +165,10 @@ impl Overflow for Receiver {
 
     fn wants_rest(&self, headers: &HeaderMap, start: &[u8]) -> bool {
         !self.streaming.is_cut || !self.accepts(headers, start)
+    }
+
+    fn max_held_bytes(&self) -> u64 {
+        self.streaming.max_held_bytes
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<()> {

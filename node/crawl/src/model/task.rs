@@ -15,6 +15,7 @@ use prost::Message as _;
 use url::{Position, Url};
 
 use super::legacy::LegacyRevisit;
+use crate::seal;
 
 /// Redirects followed from one URL, as in the Fetch Standard.
 pub const MAX_HOPS: usize = 20;
@@ -85,6 +86,9 @@ pub(crate) struct Details {
     /// In place of a large `request`, its encoding, deflated.
     #[prost(bytes = "vec", optional, tag = "3")]
     packed: Option<Vec<u8>>,
+    /// In place of all other fields, their encoding, [sealed](seal).
+    #[prost(bytes = "vec", optional, tag = "4")]
+    sealed: Option<Vec<u8>>,
 }
 
 /// A request with a form's hidden state may be larger, and is packed.
@@ -106,8 +110,20 @@ impl Details {
         details
     }
 
+    /// Hides a request, which may have a password, from anyone who gets the frontier's files.
+    pub(crate) fn seal(self) -> Self {
+        if self.request.is_none() && self.packed.is_none() {
+            return self;
+        }
+        Self { sealed: Some(seal::close(&self.encode_to_vec())), ..Self::default() }
+    }
+
     fn unpack(bytes: &[u8]) -> Option<Self> {
         let mut details = Self::decode(bytes).ok()?;
+        if let Some(sealed) = &details.sealed {
+            let text = seal::open(sealed);
+            details = Self::decode(&*text).ok().filter(|it| it.request.is_some() || it.packed.is_some())?;
+        }
         if let Some(packed) = details.packed.take() {
             let mut encoded = Vec::new();
             DeflateDecoder::new(&packed[..]).take(MAX_UNPACKED).read_to_end(&mut encoded).ok()?;
@@ -205,7 +221,9 @@ impl Task {
         via.retain(|_| !is_due);
         let referrer = input.option(|input| Ok(input.str()?.to_owned()))?;
         let details = if input.remaining() > 0 { input.bytes()? } else { &[] };
-        let mut details = Details::unpack(details).ok_or_else(|| input.error("unreadable request"))?;
+        let mut details = Details::unpack(details).ok_or_else(|| {
+            input.error("unreadable request; if the crawl has moved, bring its key or pass --fresh")
+        })?;
         // The pages before it were those of an earlier round.
         let is_new_round = is_due && granted.as_ref().is_some_and(|granted| !granted.is_repeat);
         details.request.iter_mut().filter(|_| is_new_round).for_each(|request| request.paging = None);

@@ -19,6 +19,7 @@ use crate::{
     model::validators::HostTrust,
     politeness::{HostThrottle, RejectionBreaker},
     robots::{RobotsVerdict, product_token, usage::UsageRules},
+    seal,
 };
 
 /// A host that gets no requests because it rejects the crawler.
@@ -62,7 +63,7 @@ impl Identity {
 pub(crate) struct Session {
     #[prost(message, required, tag = "1")]
     pub breaker: RejectionBreaker,
-    /// As the cookie jar exports them.
+    /// As the cookie jar exports them, and perhaps [sealed](seal).
     #[prost(bytes = "bytes", tag = "2")]
     pub cookies: Bytes,
     /// `None` if an earlier release wrote the state.
@@ -209,7 +210,9 @@ pub(crate) fn end_last_session(grant: &mut Grant) {
     }
 
     // A run that stays open between rounds still has them in its jar, on this node or another.
-    session.cookies = CookieJar::deletions(&session.cookies).into();
+    let deletions = CookieJar::deletions(&seal::open(&session.cookies));
+    session.cookies =
+        if seal::is_closed(&session.cookies) { seal::close(&deletions) } else { deletions }.into();
     let HostState { robots, pace, rejected_workers, run, .. } = HostState::decode(note);
     grant.note = Some(
         HostState::encode_parts(robots.as_ref(), pace.unwrap_or_default(), &rejected_workers, run, &session)

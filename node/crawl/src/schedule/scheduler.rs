@@ -378,9 +378,12 @@ impl HostScheduler {
             }
             // The next URL may belong to the broken section that opened the breaker, so it says little about the host.
             let probe = host.pace.breaker(now) == BreakerState::HalfOpen;
-            let is_retired = host.queue.front().is_some_and(|work| self.retired.covers(&work.url));
+            let is_excluded = host.queue.front().is_some_and(|work| {
+                self.retired.covers(&work.url)
+                    || self.exclusions.as_ref().is_some_and(|scope| is_excluded(scope, work))
+            });
             let verdict = match &host.robots {
-                _ if is_retired || given_up.is_some() || !self.limits.robots && !probe => None,
+                _ if is_excluded || given_up.is_some() || !self.limits.robots && !probe => None,
                 Robots::Known(verdict) if verdict.is_fresh(now) && !probe => Some(verdict.clone()),
                 Robots::Fetching(_) => continue,
                 Robots::Known(_) | Robots::Unknown => {
@@ -424,12 +427,7 @@ impl HostScheduler {
                 (!verdict.allows(&work.url)).then_some(NotRequested::Robots)
             };
             let suspect = (work.lost >= self.limits.max_lost).then_some(NotRequested::Crashes);
-            // Seeds, sitemaps and redirects have exemptions, which were decided when they were queued.
-            let is_link =
-                work.task.kind == TaskKind::Page && !work.task.is_seed() && work.task.via.is_empty();
-            let is_excluded =
-                is_link && self.exclusions.as_ref().is_some_and(|scope| !scope.check(&work.url).is_in());
-            let excluded = (is_retired || is_excluded).then_some(NotRequested::Excluded);
+            let excluded = is_excluded.then_some(NotRequested::Excluded);
             let start = match excluded.or(given_up).or(suspect).or_else(forbidden) {
                 Some(reason) => Start::Settle { host: id, lease, work, reason },
                 None => {
@@ -654,4 +652,9 @@ impl HostScheduler {
 /// Whether robots.txt applies to a kind of task. A sitemap listed in robots.txt is exempt.
 pub(crate) fn obeys_robots(kind: TaskKind) -> bool {
     matches!(kind, TaskKind::Page)
+}
+
+/// The user has named a seed together with the patterns, so only one for its whole site applies to it.
+fn is_excluded(exclusions: &Scope, work: &LeasedTask) -> bool {
+    if work.task.is_seed() { exclusions.excludes_site(&work.url) } else { exclusions.is_excluded(&work.url) }
 }

@@ -12,6 +12,7 @@ pub enum Element {
     Area,
     Audio,
     Base,
+    Button,
     Embed,
     Frame,
     Html,
@@ -50,6 +51,7 @@ impl Element {
             AREA => Area,
             AUDIO => Audio,
             BASE => Base,
+            BUTTON => Button,
             EMBED => Embed,
             FRAME => Frame,
             HTML => Html,
@@ -110,7 +112,7 @@ macro_rules! keys {
     ($($name:ident = $text:literal),* $(,)?) => { $(const $name: u64 = key($text);)* };
 }
 keys! {
-    A_KEY = b"a", AREA = b"area", AUDIO = b"audio", BASE = b"base", EMBED = b"embed", FRAME = b"frame", HTML = b"html",
+    A_KEY = b"a", AREA = b"area", AUDIO = b"audio", BASE = b"base", BUTTON = b"button", EMBED = b"embed", FRAME = b"frame", HTML = b"html",
     IFRAME = b"iframe", IMG = b"img", IMAGE = b"image", INPUT = b"input", LINK = b"link", META = b"meta",
     NOEMBED = b"noembed", NOFRAMES = b"noframes", NOSCRIPT = b"noscript", OBJECT = b"object", SCRIPT = b"script",
     SOURCE = b"source", STYLE = b"style", SVG = b"svg", TEXTAREA = b"textarea", TITLE = b"title", TRACK = b"track",

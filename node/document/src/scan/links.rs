@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use super::{
-    MetaRobots,
+    MetaRobots, action_links,
     char_ref::{self, Context},
     element::{Element, ElementSet, key},
     refresh, srcset,
@@ -158,6 +158,8 @@ pub struct PageScan<'a> {
     pub links: Vec<Link<'a>>,
     /// Links seen, dropped ones included.
     pub links_seen: usize,
+    /// Whether a link may ask for confirmation or name a method; see [`action_links::find`].
+    pub may_have_actions: bool,
     /// Which caps were hit.
     pub capped: Capped,
 }
@@ -298,6 +300,8 @@ impl<'a> Scanner<'a, '_> {
                 href = href.or(Some(attribute));
             } else if name.len() == 3 && key(name) == REL {
                 rel = rel.or(Some(attribute));
+            } else {
+                self.page.may_have_actions |= action_links::may_mark(name);
             }
         }
         let Some(href) = href.and_then(|href| self.bounded(href)) else { return };

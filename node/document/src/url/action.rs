@@ -1,4 +1,4 @@
-//! Recognises URLs that probably change something on a site when they are requested under a login.
+//! Recognises URLs that probably change something on a site when they are requested.
 
 use std::borrow::Cow;
 
@@ -15,6 +15,9 @@ const VERBS: &str = "delete destroy remove erase purge wipe untrash unspam appro
 const AMBIGUOUS_VERBS: &str = "del trash spam cancel close reopen lock ban block hide flag vote like star follow watch \
     subscribe publish restore reset clear flush accept decline leave join duplicate clone install restart reboot stop kill \
     complete";
+/// The names of further pages about an object. A button with any other name may do something to it.
+const VIEWS: &str = "view show open read detail details info preview print edit history log logs comments files download \
+    export pdf csv raw amp embed feed rss invoice receipt page all more next prev previous";
 const ACTION_PARAMETERS: &str =
     "action action2 act do mode op operation task cmd command route func method sa";
 /// The parameters in which a site without URL rewriting has its path.
@@ -51,6 +54,30 @@ pub fn sign(url: &Url) -> Option<Sign> {
     let parts = Parts::of(url);
     let route = parts.route().map(|route| Parts::new(route, url.query()));
     route.and_then(|route| route.sign()).filter(|sign| *sign != Sign::Token).or_else(|| parts.sign())
+}
+
+/// Whether a URL names an unambiguous verb and its object. On a public site, weaker signs are mostly titles and topics.
+pub fn is_evident(url: &Url) -> bool {
+    let parts = Parts::of(url);
+    parts.is_evident() || parts.route().is_some_and(|route| Parts::new(route, url.query()).is_evident())
+}
+
+/// Whether a URL applies a word of its own to an object, as `/tickets/7/take` and `/tickets/7/?assign=me` do.
+pub fn is_command(url: &Url) -> bool {
+    let parts = Parts::of(url);
+    let is_new_word = |word: &str| is_word(word) && !is_one_of(VIEWS, word);
+    if parts.is_file() || parts.is_html() {
+        return false;
+    }
+    if !parts.is_before_id && parts.is_after_id() && is_new_word(parts.name) {
+        return true;
+    }
+
+    let is_order = |(name, value): &Parameter<'_>| match is_one_of(ACTION_PARAMETERS, name) {
+        true => is_new_word(value),
+        false => is_new_word(name) && (value.is_empty() || is_one_of("1 true yes on me", value)),
+    };
+    (parts.is_before_id || parts.has_id_parameter()) && parts.query.iter().any(is_order)
 }
 
 /// The URL without anything that may be a token, for output.
@@ -162,11 +189,38 @@ impl<'a> Parts<'a> {
     fn sign(&self) -> Option<Sign> {
         if self.is_logout() {
             Some(Sign::Logout)
-        } else if self.has_verb_in_query() || self.has_verb_in_path() || self.has_verb_before_name() {
+        } else if self.has_verb_in_query()
+            || self.has_verb_in_path()
+            || self.has_verb_before_name()
+            || self.has_bare_word()
+        {
             Some(Sign::Verb)
         } else {
             self.has_token().then_some(Sign::Token)
         }
+    }
+
+    fn is_evident(&self) -> bool {
+        let is_verb = |text: &str| is_verb_phrase(text) || is_compound(text);
+        if self.actions().any(is_verb) {
+            return true;
+        }
+        if self.query.iter().any(|(name, value)| is_id(value) && is_one_of(VERBS, name) && value != "0") {
+            return true;
+        }
+
+        if !self.is_before_id && !self.is_after_id() && !self.has_id_parameter() {
+            return false;
+        }
+        let is_program = is_one_of(PROGRAMS, self.extension);
+        (is_one_of(VERBS, self.name) || is_program && is_verb(self.name)) && !self.is_subject()
+    }
+
+    /// As in `/tickets/7/?take`. Such a word selects no other content, so it is an order or a view of the same page.
+    fn has_bare_word(&self) -> bool {
+        let is_order =
+            |(name, value): &Parameter<'_>| value.is_empty() && is_word(name) && !is_one_of(VIEWS, name);
+        self.is_before_id && self.query.len() == 1 && self.query.iter().all(is_order)
     }
 
     fn route(&self) -> Option<&str> {
@@ -326,6 +380,11 @@ fn words(text: &str) -> Vec<String> {
     spaced.split_whitespace().map(str::to_owned).collect()
 }
 
+/// One or two words, which is too short for a title.
+fn is_word(text: &str) -> bool {
+    !text.contains(|c: char| c.is_ascii_digit() || c == '%') && (1..=2).contains(&words(text).len())
+}
+
 /// A verb with at most one more word, such as `delete_post` or `userDelete`.
 fn is_verb_phrase(text: &str) -> bool {
     let words = words(text);
@@ -377,7 +436,7 @@ mod tests {
             /index.php?topic=1;sa=lock /?action=%64elete /a.pdf?action=delete /cart/delete/id/4/
             /users/delete/alice /files/delete/a.pdf /orders/cancel/ORD-1 /?r=post/delete&id=1 /?q=node/1/delete
             /?page=delete&id=7 /?del=7 /cart/add?id=1 /cart/clear /todo/3/complete
-            /alerts/cancel/4/?next=/accounts/ /topics/watch/9?return_to=%2Fforum";
+            /alerts/cancel/4/?next=/accounts/ /topics/watch/9?return_to=%2Fforum /tickets/7/?take /t/7?mark_done";
         let tokens = "/a?_wpnonce=1 /a?csrfKey=1 /a.php?sesskey=x /a?authenticity_token=x /a?_token=x
             /?0123456789abcdef0123456789abcdef=1 /w?token=1f%2B%5C /run?token=Zk3_9aQpLm2XvB7nRt5w /add/form_key/x/
             /viewforum.php?hash=1a2b3c4d&mark=topics";
@@ -387,6 +446,7 @@ mod tests {
             /report.pdf?token=9f8e7d6c5b4a /get?token=9f8e7d6c5b4a&expires=99 /?action=download&_wpnonce=1
             /?annonce=7 /?action=edit /?mode=deleted /?status=trash /?disable_cache=1 /list?page_token=9f8e7d6c5b4a
             /t/delete-user/12 /wiki/Special:Log/delete /commands/destroy /tag/delete/feed /cart /?title=Delete
+            /posts/7?print /index.php?about /list/7?q=&sort= /showthread.php?7-a-title
             /a.pdf?page=2&token=9f8e7d6c5b4a /authorize?client_id=a&response_type=code&nonce=1 /commit?id=0123456789abcdef0123456789abcdef";
         for (paths, expected) in [
             (logouts, Some(Sign::Logout)),
@@ -398,6 +458,35 @@ mod tests {
                 paths.split_whitespace().filter(|path| sign(&url(path)) != expected).collect();
             assert!(wrong.is_empty(), "not {expected:?}: {wrong:?}");
         }
+    }
+
+    fn assert_tells(is_action: fn(&Url) -> bool, actions: &str, pages: &str) {
+        for (paths, expected) in [(actions, true), (pages, false)] {
+            let wrong =
+                Vec::from_iter(paths.split_whitespace().filter(|path| is_action(&url(path)) != expected));
+            assert!(wrong.is_empty(), "not {expected}: {wrong:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_plain_verb_with_its_object_is_evident() {
+        assert_tells(
+            is_evident,
+            "/tickets/7/delete /tickets/delete/7 /delete_post.php?id=7 /index.php?action=delete&page=Home
+            /?delete=7 /?add-to-cart=7 /?r=post/delete&id=1 /orders/7/approve/",
+            "/logout /api/delete /p/7/lock /video/7/watch /products/remove-stains/7 /questions/7/delete-a-branch
+            /tag/delete /docs/2/delete.html /list?_wpnonce=1 /?action=edit /?disable=0 /?mode=deleted /t/7/?take",
+        );
+    }
+
+    #[test]
+    fn a_command_has_an_object_and_a_word_that_names_no_view() {
+        assert_tells(
+            is_command,
+            "/tickets/7/take /tickets/7/mark-done/ /tickets/7/?take=1 /tickets/7?assign=me /t.php?id=7&do=claim",
+            "/tickets/7 /tickets/new /tickets/7/edit /orders/7/invoice /p/7/oak-desk-large /p/7/report.pdf /?page=1
+            /tickets/7?page=1 /tickets/7?tab=files /t.php?id=7 /t.php?id=7&action=view /users/7/tickets/9",
+        );
     }
 
     #[test]

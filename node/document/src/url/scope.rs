@@ -218,6 +218,12 @@ impl Scope {
     pub fn is_excluded(&self, url: &Url) -> bool {
         self.exclude.as_ref().is_some_and(|patterns| patterns.is_match_decoded(url))
     }
+
+    /// Whether the exclude patterns cover a URL together with the rest of its site.
+    pub fn excludes_site(&self, url: &Url) -> bool {
+        let is_excluded = |path| url.join(path).is_ok_and(|other| self.is_excluded(&other));
+        self.is_excluded(url) && is_excluded("/") && is_excluded("/robots.txt")
+    }
 }
 
 /// Host and explicit port. Default ports are omitted, so http and https count as one host.

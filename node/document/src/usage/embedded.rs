@@ -18,7 +18,7 @@ const NAMESPACE: &[u8] = b"w3.org/ns/tdmrep";
 /// The value of `tdm:reservation`. If there are several, the stricter one counts.
 pub(super) fn reservation(file: &[u8]) -> Option<&'static str> {
     let start = &file[..file.len().min(1_024)];
-    let metadata = if start.starts_with(b"PK") && find(start, b"application/epub+zip").is_some() {
+    let metadata = if start.starts_with(b"PK") && find(file, b"META-INF/container.xml").is_some() {
         of_epub(file)?
     } else if find(start, b"%PDF-").is_some() {
         of_pdf(file)
@@ -88,8 +88,7 @@ mod tests {
     fn epub(package: &str) -> Vec<u8> {
         let mut archive = zip::ZipWriter::new(Cursor::new(Vec::new()));
         let options = zip::write::SimpleFileOptions::default();
-        archive.start_file("mimetype", options.compression_method(zip::CompressionMethod::Stored)).unwrap();
-        archive.write_all(b"application/epub+zip").unwrap();
+        archive.start_file("META-INF/container.xml", options).unwrap();
         archive.start_file("book/content.opf", options).unwrap();
         archive.write_all(package.as_bytes()).unwrap();
         archive.finish().unwrap().into_inner()

@@ -27,7 +27,7 @@ pub enum Kind {
     Links,
     /// The scope has refused a request that a function has built.
     OutOfScope,
-    /// A trial has stopped the pattern of a page that a rule wants.
+    /// A page that a rule wants was skipped, because its link looks like a button or a trial has stopped its pattern.
     Withheld,
     /// A page's `nofollow` has stopped a link that only a rule leads along.
     Nofollow,

@@ -34,7 +34,7 @@ pub(super) struct Authenticator {
     pub node: Arc<ClusterNode>,
     pub tokens: Arc<Tokens>,
     /// The paths that need less than the admin role.
-    pub roles: HashMap<String, Role>,
+    pub roles: HashMap<String, Vec<Role>>,
 }
 
 /// The path and credentials of a call.
@@ -61,12 +61,20 @@ impl Authenticator {
             )
         })?;
         let role = self.tokens.role(bearer(&authorization)?).await?;
-        let required = self.roles.get(&caller.path).copied().unwrap_or(Role::Admin);
-        if role < required {
+        let sufficient = self.roles.get(&caller.path).map_or(&[Role::Admin][..], Vec::as_slice);
+        if !sufficient.iter().any(|needed| role.includes(*needed)) {
+            let mut names = Vec::from_iter(sufficient.iter().map(|needed| needed.name()));
+            let narrowest = names.first().copied().unwrap_or_default();
+            if sufficient
+                .iter()
+                .all(|needed| matches!(needed, Role::Produce | Role::Consume | Role::Coordinate))
+            {
+                names.push(Role::Write.name());
+            }
             return Err(Status::permission_denied(format!(
-                "this call needs the {0} role, but the token has the {1} role; an administrator can create one with \
-                 `dolomedes cluster token create --role {0}`",
-                required.name(),
+                "this call needs the {} role, but the token has the {} role; an administrator can create one with \
+                 `dolomedes cluster token create --role {narrowest}`",
+                names.join(" or "),
                 role.name()
             )));
         }

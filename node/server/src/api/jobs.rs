@@ -19,12 +19,10 @@ use dolomedes_crawl::{
     config::{CrawlConfig, resolve},
     crawl::queue_rules,
 };
-use dolomedes_netproto::wire::v1::{
-    self, cluster_server::Cluster as _, jobs_client::JobsClient, jobs_server::Jobs as JobsApi,
-};
+use dolomedes_netproto::wire::v1::{self, jobs_client::JobsClient, jobs_server::Jobs as JobsApi};
 use dolomedes_options::JobOptions;
 use dolomedes_raft::{
-    cluster::{META, worker::is_worker},
+    cluster::META,
     command::{
         Command, QueueState, Reply,
         shards::{Action, Settings},
@@ -35,7 +33,7 @@ use dolomedes_raft::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Api, Role, read, submit, there, unexpected};
+use super::{Answer, Api, Role, read, readers, submit, there, unexpected};
 use crate::{
     jobs::{
         Spec,
@@ -91,18 +89,6 @@ impl JobService {
         checked.map_err(|error| forbidden(error.into()))
     }
 
-    /// Two, if two nodes have lasting disks and the job's files are needed.
-    async fn default_copies(&self, config: &CrawlConfig) -> Result<Option<u32>, Status> {
-        let rules =
-            config.extract.rules.clone().and_then(|text| dolomedes_items::RuleVersion::parse(text).ok());
-        if config.is_all_remote(rules.as_ref()) {
-            return Ok(None);
-        }
-        let cluster = super::cluster::ClusterService(self.0.clone());
-        let nodes = cluster.status(Request::new(v1::StatusRequest::default())).await?.into_inner().nodes;
-        Ok((nodes.iter().filter(|node| !is_worker(&node.version)).count() > 1).then_some(2))
-    }
-
     /// The job's status on each node, or `None` for one that does not answer in time. An `event` is [`AFTER_UPDATE`] or
     /// [`AFTER_SUBMISSION`].
     async fn ask_nodes(&self, job: &str, event: Option<&'static str>) -> Vec<Option<v1::JobOnNodeReply>> {
@@ -156,6 +142,7 @@ impl JobsApi for JobService {
     }
 
     async fn list_jobs(&self, request: Request<v1::ListJobsRequest>) -> Answer<v1::ListJobsReply> {
+        let is_reader = readers::is_reader(&request);
         // Each group stores its own jobs, so ask every group's leader.
         let (metadata, _, v1::ListJobsRequest { group: only }) = request.into_parts();
         let mut calls = Vec::new();
@@ -173,6 +160,9 @@ impl JobsApi for JobService {
         let replies = futures_util::future::try_join_all(calls).await?;
         let mut jobs: Vec<_> = replies.into_iter().flat_map(|reply| reply.into_inner().jobs).collect();
         futures_util::future::join_all(jobs.iter_mut().map(|job| self.check(job))).await;
+        if is_reader {
+            jobs.iter_mut().for_each(readers::mask_job);
+        }
         listing::abridge(&mut jobs);
         Ok(Response::new(v1::ListJobsReply { jobs }))
     }
@@ -197,8 +187,12 @@ impl JobsApi for JobService {
             });
             Ok(v1::Job { open_breakers: breakers.collect(), ..describe(group.number(), info, spec.as_ref()) })
         };
+        let is_reader = readers::is_reader(&request);
         let mut shown = self.0.rpc.serve(group, request, here, there!(JobsClient.show_job)).await?;
         self.check(shown.get_mut()).await;
+        if is_reader {
+            readers::mask_job(shown.get_mut());
+        }
         Ok(shown)
     }
 
@@ -335,11 +329,10 @@ async fn create(
     let mut spec = Spec::new(&request.seeds, options, request.ca).map_err(bad)?;
     let config = config_of(&spec)?;
     let stored = find(group, &request.name).await.ok();
-    spec.default_copies(match &stored {
-        // The same request again must match, whatever has become of the cluster.
-        Some((_, stored)) => stored.as_ref().and_then(|stored| Spec::read(stored).ok()?.options.copies),
-        None => service.default_copies(&config).await?,
-    });
+    // 0.1.3 stored the default as if it had been given, and the same request again must still match.
+    if let Some((_, Some(stored))) = &stored {
+        spec.options.copies = spec.options.copies.or_else(|| Spec::read(stored).ok()?.options.copies);
+    }
     if (spec.options.sign || !spec.options.sink.is_empty()) && stored.is_none() {
         service.0.supervisor.policy.admit(&request.name, &spec.options).map_err(forbidden)?;
         check_sinks(&config, &spec).await?;

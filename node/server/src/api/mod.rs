@@ -14,6 +14,7 @@ mod page;
 mod placement;
 mod problems;
 mod queues;
+mod readers;
 mod records;
 mod registry;
 mod results;

@@ -9,7 +9,7 @@ use dolomedes_netproto::wire::{
 };
 use tonic::{Request, Response, service::Routes};
 
-use super::{Answer, Api, Role, there};
+use super::{Answer, Api, Role, readers, there};
 use crate::{api::describe, health::Monitor, jobs::PREFIX, results::shortfalls};
 
 pub(super) struct MonitorService {
@@ -43,6 +43,7 @@ pub(super) struct JobViewService(pub Routes, pub Monitor);
 impl JobViews for JobViewService {
     async fn describe_job(&self, request: Request<ext::DescribeJobRequest>) -> Answer<ext::JobView> {
         let Self(routes, monitor) = self;
+        let is_reader = readers::is_reader(&request);
         let mut request = request.into_inner();
         let local_ms = if request.timeout_ms == 0 {
             describe::DEFAULT_TIMEOUT_MS
@@ -62,6 +63,10 @@ impl JobViews for JobViewService {
         let queue = format!("{PREFIX}{}", request.name);
         let limit = Duration::from_millis(request.timeout_ms.into());
         let mut view = Box::pin(describe::assemble(routes.clone(), &request, &silences)).await?;
+        if is_reader {
+            view.job.iter_mut().for_each(readers::mask_job);
+            readers::mask_dead_letters(&mut view.dead_letters);
+        }
 
         if view.completeness.as_ref().is_some_and(|list| list.complete.is_some()) {
             match tokio::time::timeout(limit, shortfalls::omissions(&monitor.node, &queue)).await {

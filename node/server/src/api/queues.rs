@@ -21,8 +21,8 @@ use self::{
     names::{own_queue, queue_id},
     rows::MAX_ROWS,
 };
-use super::{Answer, Api, jobs::shards, page::PAGE_BYTES, submit, there, unexpected};
-use crate::jobs::frontiers::reopen;
+use super::{Answer, Api, jobs::shards, page::PAGE_BYTES, readers, submit, there, unexpected};
+use crate::jobs::{PREFIX, frontiers::reopen};
 
 pub(super) struct QueueService(pub(super) Api);
 
@@ -136,7 +136,12 @@ impl Queues for QueueService {
                 None => rows::dead(group, request).await,
             }
         };
-        on_leader!(self.dead(request.queue), here)
+        let is_masked = readers::is_reader(&request) && request.get_ref().queue.starts_with(PREFIX);
+        let mut reply = on_leader!(self.dead(request.queue), here)?;
+        if is_masked {
+            readers::mask_dead_letters(&mut reply.get_mut().letters);
+        }
+        Ok(reply)
     }
 
     async fn redrive(&self, request: Request<v1::RedriveRequest>) -> Answer<v1::RedriveReply> {

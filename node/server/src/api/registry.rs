@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
-use super::{Answer, Api, page, read, submit, there, unexpected};
+use super::{Answer, Api, page, read, readers, submit, there, unexpected};
 use crate::service::{Changes, Feeds, Watch};
 
 /// Maximum number of keys per page.
@@ -191,7 +191,13 @@ impl Checkpoints for CheckpointService {
                 revision,
             }))
         };
-        self.api.rpc.serve(META, request, here, there!(CheckpointsClient.get_checkpoint)).await
+        let masked = readers::is_reader(&request).then(|| request.get_ref().name.clone());
+        let mut reply =
+            self.api.rpc.serve(META, request, here, there!(CheckpointsClient.get_checkpoint)).await?;
+        if let Some(name) = masked {
+            readers::mask_checkpoint(&name, &mut reply.get_mut().value);
+        }
+        Ok(reply)
     }
 
     async fn checkpoint_history(
@@ -211,7 +217,15 @@ impl Checkpoints for CheckpointService {
             });
             Ok(v1::CheckpointHistoryReply { versions: page.await?.items })
         };
-        self.api.rpc.serve(META, request, here, there!(CheckpointsClient.checkpoint_history)).await
+        let masked = readers::is_reader(&request).then(|| request.get_ref().name.clone());
+        let mut reply =
+            self.api.rpc.serve(META, request, here, there!(CheckpointsClient.checkpoint_history)).await?;
+        if let Some(name) = masked {
+            for version in &mut reply.get_mut().versions {
+                readers::mask_checkpoint(&name, &mut version.value);
+            }
+        }
+        Ok(reply)
     }
 
     type WatchCheckpointsStream = ReceiverStream<Result<v1::WatchCheckpointsReply, Status>>;

@@ -26,8 +26,8 @@ const MAX_REQUEST_BYTES: usize = 8 << 20;
 struct Services {
     routes: Routes,
     names: Vec<&'static str>,
-    /// The lowest role that may call each path. Any other path needs [`Role::Admin`].
-    roles: HashMap<String, Role>,
+    /// The narrowest roles that may call each path. Any other path needs [`Role::Admin`].
+    roles: HashMap<String, Vec<Role>>,
 }
 
 /// Adds to `$list` each generated server with its implementation, and the methods that need less than the admin role.
@@ -35,7 +35,7 @@ macro_rules! services {
     ($list:ident: $($server:ty = $service:expr $(, $role:ident [$($method:ident)*])*;)*) => {$(
         let server = <$server>::new($service).max_decoding_message_size(MAX_REQUEST_BYTES);
         let name = name_of(&server);
-        $($($list.roles.insert(format!("/{name}/{}", stringify!($method)), Role::$role);)*)*
+        $($($list.roles.entry(format!("/{name}/{}", stringify!($method))).or_default().push(Role::$role);)*)*
         $list.names.push(name);
         $list.routes = $list.routes.add_service(server);
     )*};
@@ -58,7 +58,8 @@ impl Api {
             v1::certificates_server::CertificatesServer<_> = authority;
             v1::checkpoints_server::CheckpointsServer<_> = registry::CheckpointService { api: api(), feeds: feeds.clone() },
                 Read [GetCheckpoint CheckpointHistory WatchCheckpoints], Write [SetCheckpoint];
-            v1::cluster_server::ClusterServer<_> = cluster::ClusterService(api()), Read [Status];
+            v1::cluster_server::ClusterServer<_> = cluster::ClusterService(api()),
+                Read [Status], Produce [Status], Consume [Status], Coordinate [Status];
             v1::copies_server::CopiesServer<_> = self.store.copies(),
                 Read [ListCopies ListStored ReadPart];
             v1::explain_server::ExplainServer<_> = jobs::explain::ExplainService::new(api()),
@@ -69,7 +70,7 @@ impl Api {
                 Read [ListJobs ShowJob JobOnNode Export], Write [SubmitJob AddSeeds SetJobState UpdateJob
                 DeleteJob];
             v1::locks_server::LocksServer<_> = locks::LockService { api: api(), feeds: feeds.clone() },
-                Read [DescribeLock], Write [OpenSession KeepAlive CloseSession Acquire Release];
+                Read [DescribeLock], Coordinate [DescribeLock OpenSession KeepAlive CloseSession Acquire Release];
             v1::monitor_server::MonitorServer<_> = monitor::MonitorService { api: api(), monitor: monitor.clone() },
                 Read [Health JobActivity];
             v1::placement_server::PlacementServer<_> = placement::PlacementService(api()),
@@ -77,13 +78,13 @@ impl Api {
             v1::problems_server::ProblemsServer<_> = problems::ProblemService::new(api(), taker.clone()),
                 Read [ListProblems NodeProblems];
             v1::queues_server::QueuesServer<_> = queues::QueueService(api()),
-                Read [DescribeQueue ListQueues ListQueuesPage Pending Dead], Write [CreateQueue ConfigureQueue
-                SetQueueState DropQueue Put PutStream Attach Claim Renew Complete Consume Redrive Replay
-                Purge];
+                Read [DescribeQueue ListQueues ListQueuesPage Pending Dead], Produce [Put PutStream],
+                Consume [Attach Claim Renew Complete Consume],
+                Write [CreateQueue ConfigureQueue SetQueueState DropQueue Redrive Replay Purge];
             v1::records_server::RecordsServer<_> = records::RecordService(api()),
                 Read [ListHeld ListHandedOver ExportStored];
             v1::registry_server::RegistryServer<_> = registry::RegistryService { api: api(), feeds },
-                Read [Get List Watch], Write [Txn];
+                Read [Get List Watch], Coordinate [Get List Watch Txn];
             v1::results_server::ResultsServer<_> = results::ResultService(api()),
                 Read [ReadResults ReadNodeResults];
             v1::rounds_server::RoundsServer<_> = jobs::rounds::RoundService(api()),

@@ -102,8 +102,9 @@ pub(super) async fn create_with_role(
     group: Group,
     request: v1::CreateRoleTokenRequest,
 ) -> Result<v1::CreateTokenReply, Status> {
-    let role = Role::from_wire(request.role())
-        .ok_or_else(|| Status::invalid_argument("role must be READ, WRITE or ADMIN"))?;
+    let role = Role::from_wire(request.role()).ok_or_else(|| {
+        Status::invalid_argument("role must be a value of AccessRole other than UNSPECIFIED")
+    })?;
     let token = request.token.filter(|token| token.kind() == v1::TokenKind::Access);
     create(group, token.ok_or_else(|| Status::invalid_argument("token.kind must be ACCESS"))?, role).await
 }
@@ -155,6 +156,9 @@ impl Role {
     /// The role in the API.
     pub fn to_wire(self) -> AccessRole {
         match self {
+            Self::Produce => AccessRole::Produce,
+            Self::Consume => AccessRole::Consume,
+            Self::Coordinate => AccessRole::Coordinate,
             Self::Read => AccessRole::Read,
             Self::Write => AccessRole::Write,
             Self::Admin => AccessRole::Admin,

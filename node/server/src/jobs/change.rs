@@ -7,7 +7,7 @@ use dolomedes_crawl::{
     config::{
         difference::{Difference, EXCLUSION_REMOVED, SINK_ADDED, SINK_REMOVED, without},
         resolve,
-        retired::{is_wholly_excluded, retire},
+        retired::retire,
     },
     middleware::spec::refuse_files,
 };
@@ -151,7 +151,6 @@ impl Change {
             }
             let consequences = self.follow_lists(name, &old.options)?;
             difference.notes.extend(consequences.into_iter().map(str::to_owned));
-            difference.notes.extend(self.excluded_seed(name, old));
             self.add(difference);
             self.since = self.since.take().max(Some((since, name.clone())));
         }
@@ -182,15 +181,6 @@ impl Change {
             }
         }
         Ok(notes)
-    }
-
-    /// A note on a seed that a new exclusion matches in vain.
-    fn excluded_seed(&self, option: &str, old: &Spec) -> Option<String> {
-        let added = without(&self.spec.options.exclude, &old.options.exclude);
-        let scope = Scope::new(ScopeKind::Any, &[], &[], &added).ok().filter(|_| option == "exclude")?;
-        let seed =
-            self.spec.seeds.iter().find(|seed| seed.parse().is_ok_and(|url| scope.is_excluded(&url)))?;
-        Some(format!("a seed such as {} is still requested; --remove-seed stops that", redact::url(seed)))
     }
 
     pub(crate) fn has(&self, option: &str) -> bool {
@@ -235,15 +225,33 @@ fn edited(old: &Spec, request: &ChangeJobRequest) -> anyhow::Result<Spec> {
         let seed = String::from(resolve::seed(seed)?);
         spec.seeds.retain(|known| *known != seed && redact::url(known) != seed);
     }
-    // Released exclusions spare the seeds, but then there would be no items to drop.
-    let added = without(&spec.options.exclude, &old.options.exclude);
-    if spec.options.drop_excluded && !added.is_empty() {
-        spec.seeds.retain(|seed| !is_wholly_excluded(seed, &added));
-    }
+    exclude_seeds(&mut spec, old)?;
     if !request.seeds.is_empty() {
         spec.seeds.extend(without(&resolve::seeds(&request.seeds)?, &spec.seeds));
     }
     Ok(spec)
+}
+
+/// Refuses a new exclusion that would not hold for a seed, and retires the seeds of the sites that `--drop-excluded` gives up.
+fn exclude_seeds(spec: &mut Spec, old: &Spec) -> anyhow::Result<()> {
+    let added = without(&spec.options.exclude, &old.options.exclude);
+    let scope = Scope::new(ScopeKind::Any, &[], &[], &added)?;
+    let mut kept = Vec::new();
+    for seed in std::mem::take(&mut spec.seeds) {
+        let url = resolve::seed(&seed)?;
+        let is_site_excluded = scope.excludes_site(&url);
+        ensure!(
+            is_site_excluded || !scope.is_excluded(&url),
+            "--exclude matches the seed {}, so nothing was changed; add --remove-seed for it, or to keep requesting it, \
+             name both in `job submit --apply`",
+            redact::url(&seed)
+        );
+        if !is_site_excluded || !spec.options.drop_excluded {
+            kept.push(seed);
+        }
+    }
+    spec.seeds = kept;
+    Ok(())
 }
 
 /// An option's value, or each of a list.

@@ -77,6 +77,7 @@ impl Versions {
         earlier: &[RuleVersion],
     ) -> anyhow::Result<bool> {
         let job = &self.job.name;
+        dolomedes_items::require_unmasked(&new.text)?;
         if self.texts.last() == Some(&new.text) {
             return Ok(false);
         }

@@ -17,7 +17,8 @@ const MAX_AGE: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub priority: u32,
-    pub copies: u32,
+    /// The default depends on the nodes; see [`Self::copies`].
+    pub copies: Option<u32>,
     pub per_host: u32,
     pub has_sinks: bool,
     pub notifies: bool,
@@ -31,13 +32,18 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    /// The copies that each part should have while this many nodes can keep one.
+    pub(crate) fn copies(&self, nodes: usize) -> u32 {
+        self.copies.unwrap_or(if nodes > 1 { 2 } else { 1 })
+    }
+
     /// A spec that cannot be read gives the defaults. Its job's runs report the error.
     pub(crate) fn of(spec: Option<Spec>) -> Self {
         let created_ms = spec.as_ref().and_then(|spec| spec.created_ms);
         let options = spec.map_or_default(|spec| spec.options);
         Self {
             priority: options.priority.unwrap_or(DEFAULT_PRIORITY),
-            copies: options.copies.unwrap_or(1),
+            copies: options.copies,
             per_host: options.per_host.unwrap_or(1),
             nodes: NodeSelector::of(&options).unwrap_or_default(),
             has_sinks: !options.sink.is_empty(),

@@ -159,13 +159,6 @@ impl Spec {
         Ok(Command::ConfigureQueue { queue: job.id, config, spec: Some(self.bytes()?.into()) })
     }
 
-    /// Gives a job without `--copies` that many.
-    pub(crate) fn default_copies(&mut self, copies: Option<u32>) {
-        if self.options.copies.is_none() && copies.is_some() {
-            self.options.copies = copies;
-        }
-    }
-
     /// Whether the specs are equal, ignoring the fields that no request sets.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (&self.seeds, &self.options, &self.ca) == (&other.seeds, &other.options, &other.ca)

@@ -19,6 +19,7 @@ use crate::{
     results::{
         copies,
         copies::{
+            Caller,
             plan::{View, at_cut},
             records,
         },
@@ -57,22 +58,40 @@ fn folder(cluster: &str) -> String {
 
 /// The results of all jobs at one moment.
 pub struct Results {
-    client: Client,
     parts: Vec<View>,
+    reader: Box<dyn Fn(&View) -> Reader + Send + Sync>,
     /// Gets the number of bytes that are uploaded so far.
     progress: Box<dyn FnMut(u64) + Send + Sync>,
     uploaded: u64,
 }
 
 impl Results {
+    fn new(
+        caller: &impl Caller,
+        parts: Vec<View>,
+        progress: impl FnMut(u64) + Send + Sync + 'static,
+    ) -> Self {
+        let caller = caller.clone();
+        let reader = Box::new(move |part: &View| copies::reader(&caller, part));
+        Self { parts, reader, progress: Box::new(progress), uploaded: 0 }
+    }
+
     /// Call it before the snapshot is taken, so that its frontier knows all these records.
     pub async fn list(
         client: &Client,
         progress: impl FnMut(u64) + Send + Sync + 'static,
     ) -> anyhow::Result<Self> {
+        Self::list_with(client, progress).await
+    }
+
+    /// As [`Self::list`], for a client or a node.
+    pub(super) async fn list_with(
+        caller: &impl Caller,
+        progress: impl FnMut(u64) + Send + Sync + 'static,
+    ) -> anyhow::Result<Self> {
         let deadline = Instant::now() + WRITING_TIMEOUT;
         loop {
-            let parts = copies::list(client, &v1::ListCopiesRequest::default()).await?;
+            let parts = caller.all_parts().await?;
             let is_behind = |part: &View| part.original().is_some() && part.best().cut < part.committed;
             if parts.iter().any(is_behind) && Instant::now() < deadline {
                 tokio::time::sleep(WRITING_TIMEOUT / 20).await;
@@ -86,7 +105,7 @@ impl Results {
                     );
                 }
             }
-            return Ok(Self { client: client.clone(), parts, progress: Box::new(progress), uploaded: 0 });
+            return Ok(Self::new(caller, parts, progress));
         }
     }
 
@@ -102,7 +121,7 @@ impl Results {
             let best = part.best();
             part.record.end.take_if(|end| end.hash != best.hash && end.sequence > best.cut);
         }
-        Ok(Self { client: client.clone(), parts, progress: Box::new(progress), uploaded: 0 })
+        Ok(Self::new(client, parts, progress))
     }
 
     /// Uploads the new packs. Returns the encoded index and their size.
@@ -115,7 +134,7 @@ impl Results {
         let existing = store.files(&folder).await?;
         let mut index = Index::default();
         for part in std::mem::take(&mut self.parts) {
-            let mut reader = copies::reader(&self.client, &part);
+            let mut reader = (self.reader)(&part);
             let base = reader.base().await;
             let base = if base == Base::default() { Vec::new() } else { serde_json::to_vec(&base)? };
             let packs = self.save_part(store, &folder, &existing, &part, reader).await;

@@ -1,15 +1,15 @@
 //! Scheduled snapshots. The leader of group 0 takes one when the newest, from any source, is older than the
-//! interval.
+//! interval. While the results cannot be saved, it reports that and saves the rest.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::clock::wall_ms;
 use dolomedes_raft::cluster::META;
 use tokio::time::timeout;
 
-use super::{SnapshotStore, Snapshotter, Source, retention::MAX_CLOCK_SKEW_MS, save};
-use crate::health::problems::SNAPSHOT;
+use super::{Manifest, Results, SnapshotStore, Snapshotter, Source, retention::MAX_CLOCK_SKEW_MS, save};
+use crate::{health::problems::SNAPSHOT, results::Store};
 
 /// Maximum time until a new schedule or a deleted snapshot is noticed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
@@ -48,18 +48,31 @@ impl Snapshotter {
     }
 }
 
+/// Where and when a node saves snapshots.
+pub struct Schedule {
+    /// Where they go.
+    pub store: SnapshotStore,
+    /// The interval between two.
+    pub every: Duration,
+    /// How many stay.
+    pub keep: usize,
+    /// The results of the jobs, unless they are left out.
+    pub results: Option<Arc<Store>>,
+}
+
 /// Takes snapshots for as long as the node runs.
-pub async fn run(snapshotter: Snapshotter, store: SnapshotStore, every: Duration, keep: usize) {
+pub async fn run(snapshotter: Snapshotter, schedule: Schedule) {
+    let every = schedule.every;
     let Some(meta) = snapshotter.node().group(META) else { return };
     let mut status = meta.watch();
     snapshotter.observe(|observed| observed.every = every);
     // Keeps the interval even if this node cannot read its own manifests back.
-    let mut saved_at = None;
+    let mut saved = None;
     loop {
         if !status.borrow().leads {
             // Voters watch the store too, so that a leader without a schedule is noticed.
             snapshotter.observe(|observed| observed.error = None);
-            let _ = list(&snapshotter, &store, saved_at).await;
+            let _ = list(&snapshotter, &schedule.store, saved.as_ref()).await;
             let leading = timeout(every.min(CHECK_INTERVAL), async {
                 status.wait_for(|status| status.leads).await.is_ok()
             });
@@ -68,9 +81,7 @@ pub async fn run(snapshotter: Snapshotter, store: SnapshotStore, every: Duration
             }
             continue;
         }
-        let taken = next(&snapshotter, &store, every, keep, &mut saved_at)
-            .await
-            .map_err(|error| format!("{error:#}"));
+        let taken = next(&snapshotter, &schedule, &mut saved).await.map_err(|error| format!("{error:#}"));
         snapshotter.observe(|observed| observed.error = taken.clone().err());
         let pause = taken.unwrap_or_else(|error| {
             tracing::error!(error, "cannot save the scheduled snapshot; retrying");
@@ -80,48 +91,79 @@ pub async fn run(snapshotter: Snapshotter, store: SnapshotStore, every: Duration
     }
 }
 
-/// The times of this cluster's snapshots in the store. Publishes the newest.
+/// This cluster's snapshots in the store. Publishes the time of the newest. `saved` is the last that this node has written.
 async fn list(
     snapshotter: &Snapshotter,
     store: &SnapshotStore,
-    saved_at: Option<u64>,
-) -> anyhow::Result<Vec<u64>> {
+    saved: Option<&Manifest>,
+) -> anyhow::Result<Vec<Manifest>> {
     let cluster = format!("{:032x}", snapshotter.node().cluster());
     let found = store.find().await?;
-    let own = found.iter().filter_map(|found| found.manifest.as_ref()?.as_ref().ok());
-    let mut at: Vec<u64> =
-        own.filter(|manifest| manifest.cluster == cluster).map(|manifest| manifest.taken_at_ms).collect();
-    snapshotter.observe(|observed| observed.newest_ms = newest_of(at.iter().copied(), wall_ms()));
-    let unreadable = found.last().is_some_and(|newest| matches!(newest.manifest, Some(Err(_))));
-    at.extend(saved_at.filter(|_| unreadable));
-    Ok(at)
+    let is_unreadable = found.last().is_some_and(|newest| matches!(newest.manifest, Some(Err(_))));
+    let mut own = Vec::from_iter(found.into_iter().filter_map(|found| found.manifest?.ok()));
+    own.retain(|manifest| manifest.cluster == cluster);
+    let newest_ms = newest_of(own.iter().map(|manifest| manifest.taken_at_ms), wall_ms());
+    snapshotter.observe(|observed| observed.newest_ms = newest_ms);
+    if is_unreadable {
+        own.extend(saved.cloned());
+    }
+    Ok(own)
 }
 
 /// Takes a snapshot if one is due. Returns the time until the next check.
 async fn next(
     snapshotter: &Snapshotter,
-    store: &SnapshotStore,
-    every: Duration,
-    keep: usize,
-    saved_at: &mut Option<u64>,
+    schedule: &Schedule,
+    saved: &mut Option<Manifest>,
 ) -> anyhow::Result<Duration> {
-    let at = list(snapshotter, store, *saved_at).await?;
-    let due = due_in(at.into_iter(), wall_ms(), every);
-    if !due.is_zero() {
-        return Ok(due.min(CHECK_INTERVAL));
+    let known = list(snapshotter, &schedule.store, saved.as_ref()).await?;
+    let due = |needs_results: bool| {
+        let sufficient = known.iter().filter(|manifest| manifest.has_results() || !needs_results);
+        due_in(sufficient.map(|manifest| manifest.taken_at_ms), wall_ms(), schedule.every)
+    };
+    let wait = due(schedule.results.is_some());
+    if !wait.is_zero() {
+        return Ok(wait.min(CHECK_INTERVAL));
     }
+
+    match take(snapshotter, schedule, schedule.results.as_ref()).await {
+        Ok(manifest) => *saved = Some(manifest),
+        Err(error) => {
+            // Queues and jobs must not go without a backup because one node's results are unavailable.
+            if schedule.results.is_some()
+                && due(false).is_zero()
+                && let Ok(manifest) = take(snapshotter, schedule, None).await
+            {
+                *saved = Some(manifest);
+            }
+            return Err(error);
+        }
+    }
+    Ok(schedule.every.min(CHECK_INTERVAL))
+}
+
+async fn take(
+    snapshotter: &Snapshotter,
+    schedule: &Schedule,
+    results: Option<&Arc<Store>>,
+) -> anyhow::Result<Manifest> {
+    let results = match results {
+        Some(store) => Some(Results::list_with(&store.copies(), |_| {}).await?),
+        None => None,
+    };
     let parts =
         snapshotter.take(Source::Cluster).await.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
-    let saved = save(store, parts, Some(keep), None).await?;
-    *saved_at = Some(saved.manifest.taken_at_ms);
-    snapshotter.observe(|observed| observed.newest_ms = *saved_at);
+    let saved = save(&schedule.store, parts, Some(schedule.keep), results).await?;
+
+    snapshotter.observe(|observed| observed.newest_ms = Some(saved.manifest.taken_at_ms));
     tracing::info!(
         name = saved.name,
         bytes = saved.manifest.bytes(),
+        results = saved.manifest.has_results(),
         removed = saved.removed,
         "saved a snapshot"
     );
-    Ok(every.min(CHECK_INTERVAL))
+    Ok(saved.manifest)
 }
 
 /// Times in the future come from a wrong clock and are ignored.

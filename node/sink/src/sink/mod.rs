@@ -41,7 +41,7 @@ pub use pipeline::batch::Record;
 pub use pipeline::offset::{finished_files, used_sinks};
 pub use pipeline::progress::{Progress, SinkStatus};
 pub use settings::change::{merge_sinks, remove_sink};
-pub use settings::check::{check_crawl, check_job};
+pub use settings::check::{Standalone, check_crawl, check_job};
 pub use settings::remote::{RemoteSink, SinkPattern};
 pub use settings::spec::{SinkConfig, SinkSettings};
 pub use table::catalog::Catalog;

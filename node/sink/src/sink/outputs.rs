@@ -144,8 +144,14 @@ impl Outputs {
             progress: outputs.progress.clone(),
             index: FILES,
         }];
-        for (spec, offset) in specs.iter().zip(offsets) {
-            let stream = stream(offset.state.stream);
+        for (spec, mut offset) in specs.iter().zip(offsets) {
+            let mut stream = stream(offset.state.stream);
+            if offset.state.job.is_empty() {
+                offset.state.job = settings.sinks.row_jobs.get(&spec.name).cloned().unwrap_or_default();
+            }
+            if !offset.state.job.is_empty() {
+                stream.job.clone_from(&offset.state.job);
+            }
             if spec.has_current_items() {
                 outputs.healer.sinks.push((spec.clone(), stream.clone()));
             }

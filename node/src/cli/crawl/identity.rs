@@ -6,7 +6,10 @@ use std::{
 };
 
 use anyhow::ensure;
-use dolomedes_crawl::{config::CrawlConfig, crawl::explain};
+use dolomedes_crawl::{
+    config::{CrawlConfig, STATE_DIR},
+    crawl::explain,
+};
 use dolomedes_options::redact;
 
 /// The value of `--name`.
@@ -33,12 +36,12 @@ impl Name {
     }
 
     pub(in crate::cli) fn data_dir(&self) -> PathBuf {
-        self.0.join(".dolomedes-state")
+        self.0.join(STATE_DIR)
     }
 }
 
 /// On a terminal, asks before seeds join a crawl that has none of them.
-pub(super) fn confirm_joining(config: &CrawlConfig) -> anyhow::Result<()> {
+pub(super) fn confirm_joining(config: &mut CrawlConfig) -> anyhow::Result<()> {
     if config.fresh
         || config.applies
         || config.job.seeds.is_empty()
@@ -66,5 +69,6 @@ pub(super) fn confirm_joining(config: &CrawlConfig) -> anyhow::Result<()> {
         matches!(&*answer.trim().to_lowercase(), "y" | "yes"),
         "nothing was changed; for a separate crawl, add --name NAME"
     );
+    config.is_unnamed = false;
     Ok(())
 }

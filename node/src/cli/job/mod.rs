@@ -380,7 +380,7 @@ async fn wait(
     let job = show::wait_for_end(client, name).await?;
     let options: serde_json::Value = serde_json::from_str(&job.options).unwrap_or_default();
     let mut missing_copies = Vec::new();
-    if job.state() == v1::JobState::Finished && options["copies"].as_u64() > Some(1) {
+    if job.state() == v1::JobState::Finished && options["copies"] != 1 {
         missing_copies = match copies::Report::fetch(client, name, false).await {
             Ok(report) => report.shortages(),
             Err(error) => vec![format!("cannot check the copies: {error:#}")],

@@ -20,6 +20,8 @@ pub(super) struct Backups {
     pub place: String,
     pub every_ms: u64,
     pub keep: usize,
+    #[serde(default)]
+    pub without_results: bool,
 }
 
 /// The policy that applies to the node in `dir`.

@@ -99,6 +99,7 @@ pub(in crate::cli) fn run(
     options.refresh = !options.fresh;
     let mut config = super::site_crawl(options, &Folder::state_of(&root, form))?;
     config.run.reach.preset = preset;
+    config.is_in_copy = true;
     let (rules, is_json) = (super::canonical_rules(&config), config.output.json);
     let excluded = UrlPatterns::new(&config.job.exclude)?;
     let mut folder = Folder::open(&root, form)

@@ -28,7 +28,9 @@ fn usage(cluster: &mut Cluster) -> Vec<[f64; 2]> {
 /// The size of each group in a snapshot. Unlike the size of a database, that does not depend on when it was compacted.
 fn group_sizes(cluster: &Cluster) -> BTreeMap<u64, f64> {
     let dir = tempfile::tempdir().unwrap();
-    let saved = ok(cluster, &format!("snapshot save --into {} --json", dir.path().display())).summary();
+    let saved =
+        ok(cluster, &format!("snapshot save --without-results --into {} --json", dir.path().display()))
+            .summary();
     let manifest =
         fs::read_to_string(dir.path().join(saved["name"].as_str().unwrap()).join("MANIFEST")).unwrap();
     let manifest: Value = serde_json::from_str(manifest.split_once('\n').unwrap().1).unwrap();

@@ -60,7 +60,7 @@ pub(super) fn run() -> Value {
     grow(&mut cluster, 9);
     wait_for_progress(&cluster);
     let backups = tempfile::tempdir().unwrap();
-    ok(&cluster, &format!("snapshot save --into {}", backups.path().display()));
+    ok(&cluster, &format!("snapshot save --without-results --into {}", backups.path().display()));
     let saved_at = pages(&cluster);
 
     say("shrinking to 5 nodes; the last one to go is lost with its records");

@@ -54,7 +54,7 @@ fn a_restore_can_leave_the_sites_alone() {
     let web = lab.web(1, 1, 10, Duration::ZERO);
     lab.submit("docs", &web, &["--wait"]);
     let (pages, requests) = (lab.show("docs").unwrap()["pages"].clone(), lab.site.log().len());
-    ok(&lab.cluster, &format!("snapshot save --into {}", lab.dir.path().display()));
+    ok(&lab.cluster, &format!("snapshot save --without-results --into {}", lab.dir.path().display()));
     for (flag, state, pages) in [("--exported", "finished", pages), ("--paused", "paused", 0.into())] {
         lab.cluster = restore(lab.dir.path(), flag);
         let shown = lab.show("docs").unwrap();

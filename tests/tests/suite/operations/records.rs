@@ -61,9 +61,9 @@ fn records_follow_removals_from_node_to_node_and_nothing_is_fetched_again() {
     assert_eq!(entries(&out.join("csv")).len(), 3);
     assert!(lab.site.log().repeats().is_empty(), "{:?}", lab.site.log().repeats());
 
-    // A snapshot has no records, so the pages of all three nodes are queued again.
+    // The snapshot has no records, so the pages of all three nodes are queued again.
     let backups = lab.dir.path().join("backups");
-    ok(&lab.cluster, &format!("snapshot save --into {}", backups.display()));
+    ok(&lab.cluster, &format!("snapshot save --without-results --into {}", backups.display()));
     let restored = Cluster::restored("latest", &backups);
     assert_eq!(ok(&restored, "job wait whole --json").summary()["state"], "finished");
     let again = lab.dir.path().join("again");

@@ -348,7 +348,7 @@ fn a_restored_schedule_fetches_each_url_once_and_in_full() {
     lab.job(&["update", "j", "--unset", "every"]).expect_code(0);
     assert_eq!(lab.wait_for_state("j", "finished")["urls"], 1);
     lab.cluster
-        .command(&["snapshot", "save", "--into", &lab.dir.path().display().to_string()])
+        .command(&["snapshot", "save", "--without-results", "--into", &lab.dir.path().display().to_string()])
         .expect_code(0);
 
     let (restored, out) = (Cluster::restored("latest", lab.dir.path()), lab.dir.path().join("out"));

@@ -123,6 +123,9 @@ pub(super) fn to_html(
         html += &writer.margins(&main, body, "footerReference");
     }
 
+    if writer.numbering.has_unknown_numerals {
+        writer.missing.insert("list labels in other numerals (digits stand in their place)");
+    }
     notes.extend(
         writer
             .missing

@@ -25,6 +25,8 @@ pub(super) struct Numbering<'a> {
     counters: HashMap<&'a str, [Option<usize>; LEVELS]>,
     /// The levels of instances that have had a paragraph.
     begun: HashSet<(&'a str, usize)>,
+    /// Whether a label has digits in place of a numeral system that is not known.
+    pub has_unknown_numerals: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -67,6 +69,7 @@ impl<'a> Numbering<'a> {
             definitions: by_id("abstractNum", "abstractNumId"),
             counters: HashMap::new(),
             begun: HashSet::new(),
+            has_unknown_numerals: false,
         }
     }
 
@@ -125,8 +128,12 @@ impl<'a> Numbering<'a> {
                 .format(other)
                 .and_then(|it| value(it, "numFmt"))
                 .filter(|it| !is_all_decimal || *it == "decimalZero");
-            label =
-                label.replace(&format!("%{}", other + 1), &numeral((*counter)?, system.unwrap_or_default()));
+            let (place, number) = (format!("%{}", other + 1), (*counter)?);
+            let system = system.unwrap_or("decimal");
+            let text = numeral(number, system);
+            self.has_unknown_numerals |=
+                label.contains(&place) && !system.starts_with("decimal") && text == number.to_string();
+            label = label.replace(&place, &text);
         }
         (!label.trim().is_empty()).then_some(Item { level, label })
     }
@@ -139,6 +146,10 @@ pub(super) fn numeral(number: usize, system: &str) -> String {
         ("decimalZero", _) => format!("{number:02}"),
         ("lowerLetter" | "upperLetter", 1..=780) => letters(number, "abcdefghijklmnopqrstuvwxyz"),
         ("russianLower" | "russianUpper", 1..=780) => letters(number, "абвгдежзиклмнопрстуфхцчшщыэюя"),
+        ("aiueoFullWidth", 1..=46) => letters(
+            number,
+            "アイウエオカキクケコサシスセソタチツテトナニヌネノハヒフヘホマミムメモヤユヨラリルレロワヲン",
+        ),
         ("lowerRoman" | "upperRoman", 1..=3_999) => roman(number),
         _ => number.to_string(),
     };

@@ -56,7 +56,7 @@ pub fn spec_in(data_dir: &Path) -> anyhow::Result<Option<JobSpec>> {
     }
     Embedded::inspect(data_dir, |state| {
         let Some(queue) = state.queue_by_name(crate::model::job::JOB)? else { return Ok(None) };
-        Ok(Some(serde_json::from_slice(&state.spec(queue)?.unwrap_or_default())?))
+        Ok(Some(JobSpec::decode(&state.spec(queue)?.unwrap_or_default())?))
     })?
 }
 

@@ -76,7 +76,7 @@ impl Stages {
         let target =
             reply.result.as_ref().ok().and_then(|it| redirect::location(url, it.status, &it.headers).ok()?);
         let is_sent_away = target.is_some_and(|target| sign_in::is_sign_in_page(&target));
-        if self.links.actions.is_none() {
+        if self.links.actions.is_anonymous {
             if is_sent_away && !is_expected(plan) {
                 draft.diagnostics.omit(Omission::SignInPage);
             }
@@ -167,7 +167,7 @@ impl Stages {
 
     /// An action answers with a redirect, a bare confirmation, or a page whose links are all known.
     pub(super) fn may_be_action(&self, plan: &Plan<'_>, links: &Links, draft: &Draft) -> bool {
-        if self.links.actions.is_none() || plan.work.task.is_seed() {
+        if self.links.actions.is_anonymous || plan.work.task.is_seed() {
             return false;
         }
         draft.page.title.is_none() || links.messages.is_empty() && action::has_argument(&plan.work.url)

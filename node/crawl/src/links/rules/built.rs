@@ -14,14 +14,14 @@ use dolomedes_sink::record::SkipReason;
 use super::{LinkRules, LinkVerdict, Source, detailed_message};
 use crate::model::{
     known,
-    task::{self, Details, Task},
+    task::{self, Task},
 };
 
 impl LinkRules {
     /// The message of an entry of the rules' `start`, which is a seed.
     pub(crate) fn start(&self, planned: &Planned) -> anyhow::Result<NewMessage> {
         let url = self.page_url(planned.url.clone())?;
-        let details = Details::new(task::spelling(&planned.url, &url), &planned.request);
+        let details = self.details(task::spelling(&planned.url, &url), &planned.request);
         let task = Task::page(url.to_string(), 0);
         let message = detailed_message(&url, &details, &task, self.identity(url.as_str(), &planned.request));
         let message = self.fit(message).context("a request is too large; send less data")?;

@@ -23,7 +23,7 @@ use crate::{
     links::{fold, prefix},
     model::{
         known,
-        task::{self, Details, LeasedTask, Task, TaskKind},
+        task::{self, LeasedTask, Task, TaskKind},
     },
     schedule::outside::OwnSites,
 };
@@ -99,7 +99,7 @@ impl<'a> Source<'a> {
         fingerprint: u128,
     ) -> NewMessage {
         let spelling = written.and_then(|written| task::spelling(written, url));
-        detailed_message(url, &Details::new(spelling, request), task, fingerprint)
+        detailed_message(url, &self.rules.details(spelling, request), task, fingerprint)
     }
 
     /// Marks the message of a redirect's target, which is revisited only when a redirect leads there again. `subject`: the URL

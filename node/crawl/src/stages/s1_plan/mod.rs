@@ -246,7 +246,7 @@ impl Planner {
             && self.repeats.allow(plan.work, Repeat::new(Reason::Contradicted, plan.identity, plan.round()))
     }
 
-    /// Why a URL is not requested under this crawl's login. An earlier release has queued it, or a run without credentials.
+    /// Why a URL is not requested. An earlier release has queued it, or a run without credentials.
     pub(crate) fn queued_action(&self, plan: &Plan<'_>) -> Option<SkipReason> {
         let request = plan.request();
         let is_built = request.is_deliberate || request.method.is_some() || request.download.is_some();

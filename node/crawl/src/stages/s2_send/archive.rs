@@ -27,7 +27,9 @@ pub(crate) fn exchange(
         took_ms,
         remote_ip: response.remote_addr.map(|address| address.ip()),
         protocols: std::iter::once(protocol).chain(tls).collect(),
-        request_head: masking::request(response.request_head?, request_body),
+        request_head: masking::request(&response.request_head?, request_body, |name| {
+            requester.is_private(name)
+        }),
         response_head: match response.response_head? {
             head if requester.has_credentials() => masking::response_head(&head),
             head => head,

@@ -36,21 +36,21 @@ fn secret_range(line: &[u8]) -> Option<(usize, usize)> {
     words.iter().any(|word| name.contains(word)).then_some((start, line.len()))
 }
 
-/// A request's head and body, without the passwords in that body.
-pub(crate) fn request(head: Bytes, body: &[u8]) -> Bytes {
-    let Some(masked) = str::from_utf8(body).ok().and_then(dolomedes_rules::secrets::mask_body) else {
-        return if body.is_empty() { head } else { [&head, body].concat().into() };
-    };
-    let length = format!("content-length: {}\r\n", masked.len());
-    let mut request = Vec::new();
+/// A request's head and body, without the passwords in that body and the values of the headers that are private.
+pub(crate) fn request(head: &[u8], body: &[u8], is_private: impl Fn(&str) -> bool) -> Bytes {
+    let masked = str::from_utf8(body).ok().and_then(dolomedes_rules::secrets::mask_body);
+    let mut request = Vec::with_capacity(head.len() + body.len());
     for line in head.split_inclusive(|byte| *byte == b'\n') {
-        request.extend_from_slice(if line.starts_with(b"content-length:") {
-            length.as_bytes()
-        } else {
-            line
-        });
+        let name = memchr::memmem::find(line, b": ").and_then(|end| str::from_utf8(&line[..end]).ok());
+        match (name, &masked) {
+            (Some("content-length"), Some(body)) => {
+                request.extend(format!("content-length: {}\r\n", body.len()).bytes());
+            }
+            (Some(name), _) if is_private(name) => request.extend(format!("{name}: [redacted]\r\n").bytes()),
+            _ => request.extend_from_slice(line),
+        }
     }
-    request.extend_from_slice(masked.as_bytes());
+    request.extend_from_slice(masked.as_ref().map_or(body, String::as_bytes));
     request.into()
 }
 
@@ -63,7 +63,8 @@ mod tests {
         let head =
             "HTTP/1.1 200 OK\r\nset-cookie: s=SECRET; Path=/\r\nx-auth-token: SECRET\r\netag: a=b\r\n\r\n";
         assert_eq!(response_head(head.as_bytes()), head.replace("SECRET", MASK));
-        let masked = request("POST / HTTP/1.1\r\ncontent-length: 4\r\n\r\n".into(), b"pw=x");
-        assert_eq!(masked, "POST / HTTP/1.1\r\ncontent-length: 11\r\n\r\npw=REDACTED");
+        let masked =
+            request(b"POST / HTTP/1.1\r\ncontent-length: 4\r\nx: 1\r\n\r\n", b"pw=x", |name| name == "x");
+        assert_eq!(masked, "POST / HTTP/1.1\r\ncontent-length: 11\r\nx: [redacted]\r\n\r\npw=REDACTED");
     }
 }

@@ -13,45 +13,28 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Far more than a node leases at once. A site is added again before each of its pages.
 const MAX_SITES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
 
-/// Whether HTTP defines a header as a statement about the client or the wanted response, which every site may see.
-pub(super) fn is_public(name: &HeaderName) -> bool {
-    const NAMES: [&str; 11] = [
-        "accept",
-        "cache-control",
-        "connection",
-        "dnt",
-        "from",
-        "host",
-        "pragma",
-        "priority",
-        "range",
-        "upgrade-insecure-requests",
-        "user-agent",
-    ];
-    let name = name.as_str();
-    NAMES.contains(&name) || ["accept-", "if-", "sec-"].iter().any(|start| name.starts_with(start))
-}
-
 /// The sites that the user has asked for, and what only they get.
 pub(crate) struct Recipients {
     pub(super) headers: HeaderMap,
+    /// The headers that middleware sets without naming their hosts.
+    pub(super) unbound: Vec<HeaderName>,
     has_certificate: bool,
     sites: Mutex<LruCache<u128, ()>>,
 }
 
 impl Recipients {
-    pub(super) fn new(headers: HeaderMap, has_certificate: bool) -> Self {
-        Self { headers, has_certificate, sites: Mutex::new(LruCache::sparse(MAX_SITES)) }
+    pub(super) fn new(headers: HeaderMap, unbound: Vec<HeaderName>, has_certificate: bool) -> Self {
+        Self { headers, unbound, has_certificate, sites: Mutex::new(LruCache::sparse(MAX_SITES)) }
     }
 
     /// The same headers and certificate, for other sites.
     pub(super) fn without_sites(&self) -> Self {
-        Self::new(self.headers.clone(), self.has_certificate)
+        Self::new(self.headers.clone(), self.unbound.clone(), self.has_certificate)
     }
 
     /// Whether there is anything to keep from other sites.
     pub(crate) fn matter(&self) -> bool {
-        self.has_certificate || !self.headers.is_empty()
+        self.has_certificate || !self.headers.is_empty() || !self.unbound.is_empty()
     }
 
     pub(crate) fn add(&self, url: &Url) {

@@ -17,7 +17,7 @@ use url::Url;
 use super::{
     basic_auth::Accounts,
     host_result, millis,
-    recipients::{self, Recipients},
+    recipients::Recipients,
     scripts::LocalStorage,
     sender::{Fetchers, Sender},
     shared_robots::SharedRobots,
@@ -34,6 +34,7 @@ use crate::{
         host_state::{HostState, Identity},
         scheduler::Feedback,
     },
+    seal,
 };
 
 /// Sites whose cookies are kept at the same time.
@@ -53,6 +54,8 @@ pub struct Requester {
     limits: Limits,
     keep_wire: bool,
     pub(crate) cookies: CookieJar,
+    /// Whether the host state gets the cookies only [sealed](seal).
+    pub(crate) seals_cookies: bool,
     pub(crate) storage: LocalStorage,
     pub(crate) credentials: Credentials,
     pub(crate) recipients: Recipients,
@@ -89,7 +92,7 @@ impl Requester {
                 (HeaderName::try_from(name.as_str())?, HeaderValue::from_bytes(value.as_bytes())?);
             if is_credential(name.as_str()) {
                 credentials.add_header(name, value);
-            } else if recipients::is_public(&name) {
+            } else if dolomedes_options::redact::is_public_header(name.as_str()) {
                 headers.append(name, value);
             } else {
                 private.append(name, value);
@@ -154,9 +157,14 @@ impl Requester {
             },
             keep_wire,
             cookies: CookieJar::new(COOKIE_SITES),
+            seals_cookies: false,
             storage: LocalStorage::default(),
             credentials,
-            recipients: Recipients::new(private, config.transport.identity.is_some()),
+            recipients: Recipients::new(
+                private,
+                config.middleware.unbound_headers.clone(),
+                config.transport.identity.is_some(),
+            ),
             attempts: Attempts::new(clock, None),
             accounts: Accounts::default(),
             withheld_from: Mutex::default(),
@@ -206,6 +214,7 @@ impl Requester {
             chain: self.chain.clone(),
             announce: Box::new(|text| tracing::warn!("{text}")),
             cookies: CookieJar::new(COOKIE_SITES),
+            seals_cookies: false,
             storage: LocalStorage::default(),
             credentials: self.credentials.clone(),
             recipients: self.recipients.without_sites(),
@@ -252,6 +261,11 @@ impl Requester {
         }
     }
 
+    /// Whether the user has given this header, and its value may be a secret.
+    pub(super) fn is_private(&self, name: &str) -> bool {
+        self.recipients.headers.contains_key(name) || self.chain.private_headers.iter().any(|it| it == name)
+    }
+
     /// Whether a request for `url` would carry cookies that a site has set.
     pub fn has_cookies(&self, url: &Url) -> bool {
         self.cookies.header(SITE_COOKIES, url).is_some()
@@ -285,8 +299,9 @@ impl Requester {
 
     /// The scheduler's feedback after a request for `url`.
     pub(crate) fn feedback(&self, url: &Url, reply: &Reply) -> Feedback {
+        let cookies = self.cookies.export(SITE_COOKIES, url);
         Feedback {
-            cookies: self.cookies.export(SITE_COOKIES, url).into(),
+            cookies: if self.seals_cookies { seal::close(&cookies) } else { cookies }.into(),
             extra_delay_ms: millis(reply.extra_delay),
             ..Feedback::default()
         }
@@ -296,7 +311,7 @@ impl Requester {
     pub(crate) fn restore_cookies(&self, note: &[u8]) {
         let mut session = HostState::session(note);
         session.continue_as(self.identity);
-        self.cookies.import(SITE_COOKIES, &session.cookies);
+        self.cookies.import(SITE_COOKIES, &seal::open(&session.cookies));
     }
 
     fn request(&self, mut url: Url, max_body: Option<u64>, keep_wire: bool) -> Request {

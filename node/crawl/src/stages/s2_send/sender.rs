@@ -107,6 +107,10 @@ impl Sender<'_> {
         let mut headers = credentials.headers(&call.request.url);
         if self.is_for_recipient(call) {
             headers.extend(self.requester.recipients.headers.clone());
+        } else {
+            for name in &self.requester.recipients.unbound {
+                call.request.headers.remove(name);
+            }
         }
         if call.proxy.is_some() {
             // It is meant for `--proxy`.

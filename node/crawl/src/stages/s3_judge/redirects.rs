@@ -51,7 +51,7 @@ pub(crate) struct Redirects {
 impl Redirects {
     pub(crate) fn new(run: &RunConfig, links: Arc<LinkRules>, reporter: Reporter, in_cluster: bool) -> Self {
         Self {
-            sign_ins: links.actions.is_some().then(SignIns::default),
+            sign_ins: (!links.actions.is_anonymous).then(SignIns::default),
             links,
             reporter,
             in_cluster,

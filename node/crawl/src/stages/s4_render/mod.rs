@@ -158,7 +158,7 @@ impl Renderer {
     pub(crate) fn for_crawl(config: &CrawlConfig, rules: &LinkRules) -> Self {
         Self {
             robots: (!rules.ignore_robots).then(Robots::default),
-            actions: rules.actions.clone().unwrap_or_default(),
+            actions: rules.actions.clone(),
             cache: Cache::new(config.run.every_ms.map_or(CACHE_TIME, Duration::from_millis).min(CACHE_TIME)),
             verdicts: Some(Mutex::default()),
             lists_assets: rules.assets && rules.reach.preset != Some(Preset::Check),

@@ -10,7 +10,10 @@ use std::collections::{HashMap, HashSet};
 
 use dolomedes_document::{
     outline,
-    scan::{self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax},
+    scan::{
+        self, CharsetHints, ContentType, DocumentKind, LinkKind, MetaRobots, ScanOptions, Syntax,
+        action_links::Mark,
+    },
     sitemap::{after_notices, is_sitemap},
     trap,
     url::{AsWritten as _, action, canonical::doubtful_session_id, host_key, route},
@@ -103,7 +106,7 @@ pub(crate) fn parse_response(
             .iter()
             .map(|link| link.url.as_str())
             .chain(follow.requests.iter().map(|planned| planned.url.as_str()))
-            .filter(|_| follow.only.is_some())
+            .filter(|_| follow.only.is_some() || !rules.actions.is_anonymous)
             .collect(),
         marked_actions: HashMap::new(),
         source,
@@ -212,10 +215,10 @@ fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<
 
 struct LinkCollector<'a> {
     follow: RuleResults<'a>,
-    /// With `follow-only`, the links that rules selected.
+    /// With `follow-only` or credentials, the links that rules selected.
     followed_by_rules: HashSet<&'a str>,
     /// The links whose markup shows an action.
-    marked_actions: HashMap<String, SkipReason>,
+    marked_actions: HashMap<String, (SkipReason, Mark)>,
     source: &'a Source<'a>,
     rules: &'a LinkRules,
     task: &'a Task,
@@ -288,13 +291,18 @@ impl LinkCollector<'_> {
         let wants_links = !self.nofollow_page && self.withheld().is_none();
         review(&text, hints, &page, wants_links, self.diagnostics);
         self.record.links.found = u32::try_from(page.links_seen).unwrap_or(u32::MAX);
-        if let Some(guard) = &self.rules.actions {
+        let guard = &self.rules.actions;
+        if page.may_have_actions || !guard.is_anonymous {
             for (href, mark) in scan::action_links::find(&text.text, options.syntax) {
                 let Some(url) = absolute(&href) else { continue };
-                let Some(reason) = guard.check_marked(&url) else { continue };
+                let Some(reason) = guard.check_marked(&url, mark) else { continue };
                 let link = &url[..url::Position::AfterQuery];
-                self.marked_actions.insert(link.to_owned(), reason);
-                if mark == scan::action_links::Mark::Confirmation
+                // A rule that selects a button says that it leads to a page.
+                if mark == Mark::Button && self.followed_by_rules.contains(link) {
+                    continue;
+                }
+                self.marked_actions.insert(link.to_owned(), (reason, mark));
+                if mark == Mark::Confirmation
                     && let Ok(canonical) = self.rules.parse(link)
                 {
                     self.rules.confirmed.insert(self.rules.fingerprint(canonical.as_str()));
@@ -523,8 +531,25 @@ impl LinkCollector<'_> {
             Some(reason) => self.withhold(link, reason),
             None => {
                 let verdict = self.source.link(link, self.task.depth + 1, TaskKind::Page, None);
+                if matches!(verdict, LinkVerdict::New(_)) {
+                    self.report_wanted_button(link);
+                }
                 self.take(link, self.unless_marked(link, verdict));
             }
+        }
+    }
+
+    /// A button is skipped on weak evidence, so the result is incomplete if a rule would have read its page.
+    fn report_wanted_button(&mut self, link: &str) {
+        if let Some((_, Mark::Button)) = self.marked_actions.get(link)
+            && let Some(rules) = self.follow.rules
+            && let Ok(url) = Url::parse_as_written(link)
+            && rules.expects_item(&url, &dolomedes_rules::Request::default())
+        {
+            let pattern = action::link_pattern(&url, self.source.url.path());
+            let cause =
+                format!("a rule wants links like {pattern}, but they are buttons that may change the site");
+            self.diagnostics.lose(Kind::Withheld, cause);
         }
     }
 
@@ -534,7 +559,7 @@ impl LinkCollector<'_> {
 
     fn unless_marked(&self, link: &str, verdict: LinkVerdict) -> LinkVerdict {
         match (verdict, self.marked_actions.get(link)) {
-            (LinkVerdict::New(_), Some(reason)) => LinkVerdict::Skipped(*reason),
+            (LinkVerdict::New(_), Some((reason, _))) => LinkVerdict::Skipped(*reason),
             (verdict, _) => verdict,
         }
     }

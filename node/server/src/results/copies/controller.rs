@@ -104,10 +104,11 @@ impl Copies {
         let is_full = seen.full_at.is_none_or(|at| at.elapsed() >= interval);
         let before = std::mem::take(&mut seen.counters);
         state.memory.lock().active.retain(|_, until| *until > Instant::now());
+        let nodes = self.jobs.node.members().len();
         let mut queues = Vec::new();
         for (queue, counters) in self.available(INTERVAL).await {
             if before.get(&queue.id) != Some(&counters)
-                && self.jobs.known_settings(queue.id).is_none_or(|settings| settings.copies > 1)
+                && self.jobs.known_settings(queue.id).is_none_or(|settings| settings.copies(nodes) > 1)
             {
                 self.activate(queue.id);
             }

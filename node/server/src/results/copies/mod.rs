@@ -27,7 +27,7 @@ use tokio::{
 };
 
 pub(crate) use self::{
-    read::reader,
+    read::{Caller, reader},
     store::{DIR, copy_dir, save_record, saved_record},
 };
 pub use self::{

@@ -40,10 +40,12 @@ fn client(to: Connection) -> CopiesClient<Connection> {
     CopiesClient::new(to).max_decoding_message_size(MAX_REPLY_BYTES)
 }
 
-/// A way to call ReadPart.
+/// A way to call ReadPart and ListCopies.
 #[tonic::async_trait]
 pub(crate) trait Caller: Clone + Send + Sync + 'static {
     async fn call(&self, request: v1::ReadPartRequest) -> Result<v1::ReadPartReply, String>;
+    /// The parts of all jobs.
+    async fn all_parts(&self) -> anyhow::Result<Vec<View>>;
 }
 
 #[tonic::async_trait]
@@ -52,6 +54,12 @@ impl Caller for Copies {
         let reply = self.read_part(Request::new(request)).await;
         reply.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     }
+
+    async fn all_parts(&self) -> anyhow::Result<Vec<View>> {
+        let listed = self.list_copies(Request::new(v1::ListCopiesRequest::default())).await;
+        let reply = listed.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
+        Ok(reply.into_inner().parts.into_iter().map(View::from).collect())
+    }
 }
 
 #[tonic::async_trait]
@@ -59,6 +67,10 @@ impl Caller for Client {
     async fn call(&self, request: v1::ReadPartRequest) -> Result<v1::ReadPartReply, String> {
         let call = |to| async { client(to).read_part(request.clone()).await };
         Ok(self.with_members(call).await.map_err(|error| error.to_string())?.into_inner())
+    }
+
+    async fn all_parts(&self) -> anyhow::Result<Vec<View>> {
+        Ok(list(self, &v1::ListCopiesRequest::default()).await?)
     }
 }
 

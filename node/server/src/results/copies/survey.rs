@@ -136,7 +136,7 @@ impl Copies {
         depth: Depth,
         verify: bool,
     ) -> Result<(Members, Vec<Surveyed>), Status> {
-        let mut members = self.members(meta).await?;
+        let (mut members, keepers) = self.members(meta).await?;
         let before = recorded(meta, queues).await?;
         let mut open_parts = Vec::new();
         if let Depth::Frontier(former) = depth {
@@ -180,7 +180,7 @@ impl Copies {
             let Some(settings) = self.jobs.settings(&queue.name, queue.id).await.map_err(failed)? else {
                 continue;
             };
-            let wanted = settings.copies;
+            let wanted = settings.copies(keepers);
             for (origin, (mut record, version)) in records {
                 let part = Part { job: queue.id, origin };
                 record.id = Some(part.id(&queue.name));
@@ -213,10 +213,12 @@ impl Copies {
         }
     }
 
-    async fn members(&self, meta: &Group) -> Result<Members, Status> {
+    /// Also returns the number of those that are no workers, and so have lasting disks.
+    async fn members(&self, meta: &Group) -> Result<(Members, usize), Status> {
         let (nodes, mut placement) = read(meta, |state| Ok((state.nodes()?, state.placement()?))).await?;
         let leaving = &mut self.store.copying.memory.lock().leaving;
         leaving.retain(|_, until| *until > Instant::now());
+        let keepers = nodes.iter().filter(|info| !is_worker(&info.version)).count();
         let mut members = Members::new();
         for info in nodes {
             let is_draining = info.wish != DesiredState::Any;
@@ -229,7 +231,7 @@ impl Copies {
             };
             members.insert(info.node, member);
         }
-        Ok(members)
+        Ok((members, keepers))
     }
 
     /// The parts on each node that answers.

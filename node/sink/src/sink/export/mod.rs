@@ -4,6 +4,7 @@
 mod columns;
 mod sqlite;
 mod xlsx;
+mod xlsx_owner;
 
 use std::{
     fs::File,

@@ -1,18 +1,14 @@
 //! Current items as a workbook, with a sheet for each rule. Text is stored as text, so no cell is a formula.
 
-use std::{
-    collections::HashSet,
-    fs::File,
-    io::{BufReader, Read as _, Write},
-    path::Path,
-};
+use std::{collections::HashSet, io::Write};
 
-use anyhow::{Context as _, ensure};
-use quick_xml::events::Event;
+use anyhow::ensure;
 use rust_xlsxwriter::{DocProperties, Format, Workbook};
-use zip::{ZipArchive, result::ZipError};
 
-use super::Export;
+use super::{
+    Export,
+    xlsx_owner::{self, Sheets},
+};
 use crate::sink::table::{Cell, slug};
 
 /// The limits of the format. A cell is measured in UTF-16 units.
@@ -22,10 +18,6 @@ const MAX_CELL: usize = 32_767;
 const MAX_NAME: usize = 25;
 /// A spreadsheet keeps 15 digits.
 const MAX_NUMBER: f64 = 1e15;
-/// With a sheet's name, the document property that marks the sheet as ours.
-const MARK: &str = "Dolomedes replaces the sheet ";
-/// How much is read of a part that lists sheets or properties.
-const MAX_LIST_BYTES: u64 = 16 << 20;
 
 impl Export<'_> {
     /// Writes them as XLSX, and returns how many cells were cut.
@@ -35,7 +27,7 @@ impl Export<'_> {
         let mut names = HashSet::from(["history".to_owned()]);
         let mut cut = 0;
         let mut properties = DocProperties::new();
-        let mut ours = HashSet::new();
+        let mut ours = Sheets::new();
         let bold = Format::new().set_bold();
         for (rule, schema) in self.schemas(false)? {
             let schema = schema.flat();
@@ -43,8 +35,9 @@ impl Export<'_> {
             if !names.insert(name.to_lowercase()) {
                 name += &format!(" {}", workbook.worksheets().len() + 1);
             }
-            properties = properties.set_custom_property(format!("{MARK}{name}"), true);
-            ours.insert(name.clone());
+            let headings = Vec::from_iter(schema.columns.iter().map(|column| column.name.clone()));
+            properties = xlsx_owner::mark(properties, &name, &headings);
+            ours.insert(name.clone(), headings);
             let sheet =
                 workbook.add_worksheet_with_constant_memory()?.set_name(name)?.set_freeze_panes(1, 0)?;
             for (at, column) in (0..).zip(&schema.columns) {
@@ -82,59 +75,18 @@ impl Export<'_> {
 
         if workbook.worksheets().is_empty() {
             // The writer adds this one, because a workbook needs a sheet.
-            properties = properties.set_custom_property(format!("{MARK}Sheet1"), true);
+            properties = xlsx_owner::mark(properties, "Sheet1", &[]);
         }
         if let Some(path) = self.replaces {
             // Earlier releases did not mark their sheets, and a rule may have no items today.
-            for rule in self.rules.into_iter().flat_map(|rules| rules.rules.item_types().into_keys()) {
-                ours.insert(slug(&rule).chars().take(MAX_NAME).collect());
+            for (rule, fields) in self.rules.into_iter().flat_map(|rules| rules.rules.item_types()) {
+                let headings = ours.entry(slug(&rule).chars().take(MAX_NAME).collect()).or_default();
+                headings.extend(fields.into_iter().map(|field| field.name));
             }
-            check_replaceable(path, &ours)?;
+            xlsx_owner::check_replaceable(path, &ours)?;
         }
         workbook.set_properties(&properties).save_to_writer(out)?;
         Ok(cut)
-    }
-}
-
-/// Refuses a workbook with a sheet that is neither marked nor among `ours`.
-fn check_replaceable(path: &Path, ours: &HashSet<String>) -> anyhow::Result<()> {
-    if !path.metadata().is_ok_and(|file| file.len() > 0) {
-        return Ok(());
-    }
-    let read = || {
-        let mut archive = ZipArchive::new(File::open(path)?)?;
-        let sheets = names_in(&mut archive, "xl/workbook.xml", "sheet")?;
-        anyhow::Ok((sheets, names_in(&mut archive, "docProps/custom.xml", "property")?))
-    };
-    let (sheets, marks) =
-        read().context("it is not a workbook that Dolomedes has written; choose another file")?;
-
-    for sheet in sheets {
-        ensure!(
-            ours.contains(&sheet) || marks.contains(&format!("{MARK}{sheet}")),
-            "replacing it would delete your sheet `{sheet}`; move that to a workbook of its own, or choose another file"
-        );
-    }
-    Ok(())
-}
-
-/// The attribute `name` of each such element in a part of a workbook.
-fn names_in(archive: &mut ZipArchive<File>, part: &str, element: &str) -> anyhow::Result<Vec<String>> {
-    let part = match archive.by_name(part) {
-        Err(ZipError::FileNotFound) => return Ok(Vec::new()),
-        found => found?,
-    };
-    let mut reader = quick_xml::Reader::from_reader(BufReader::new(part.take(MAX_LIST_BYTES)));
-    let (mut names, mut buffer) = (Vec::new(), Vec::new());
-    loop {
-        buffer.clear();
-        match reader.read_event_into(&mut buffer)? {
-            Event::Start(tag) | Event::Empty(tag) if tag.local_name().as_ref() == element => {
-                names.extend(tag.try_get_attribute("name")?.map(|name| name.value.into_owned()));
-            }
-            Event::Eof => return Ok(names),
-            _ => {}
-        }
     }
 }
 

@@ -55,8 +55,14 @@ pub(in crate::sink) trait Target: Debug + Send + Sync {
         Ok(())
     }
 
-    /// A table of current items that has rows from an earlier standalone crawl, which a new one would never delete.
-    async fn leftover(&self, _schemas: &[Schema], _ca: &[u8], _job: &str) -> anyhow::Result<Option<String>> {
+    /// For [`Columns::Current`]: chooses the `_job` of a standalone crawl's rows, unless it has its `own_job` already.
+    async fn claim(
+        &self,
+        _schemas: &[Schema],
+        _ca: &[u8],
+        _crawl: &crate::sink::Standalone,
+        _own_job: Option<&str>,
+    ) -> anyhow::Result<Option<Claim>> {
         Ok(None)
     }
 
@@ -80,6 +86,14 @@ pub(in crate::sink) trait Target: Debug + Send + Sync {
     fn with_table_prefix(&self, _prefix: &str) -> Option<Arc<dyn Target>> {
         None
     }
+}
+
+/// The rows of a standalone crawl in tables that other crawls may share.
+pub(in crate::sink) struct Claim {
+    /// Their `_job`.
+    pub job: String,
+    /// A table that has such rows already.
+    pub leftover: Option<String>,
 }
 
 /// Where a sink's data goes.

@@ -50,6 +50,9 @@ pub(crate) struct State {
     /// Whether PostgreSQL has accepted page records, so that it has lost them if it has none.
     #[prost(bool, tag = "9")]
     pub has_pages: bool,
+    /// The `_job` of the rows, if the sink has chosen it for a standalone crawl.
+    #[prost(string, tag = "10")]
+    pub job: String,
 }
 
 /// A file that a sink appends a table to, as of the committed offset.

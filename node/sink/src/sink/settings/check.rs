@@ -1,6 +1,6 @@
 //! Checks the remote sinks before a job starts.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, anyhow};
 use dolomedes_items::RuleVersion;
@@ -11,7 +11,7 @@ use super::spec::Spec;
 use crate::sink::{
     SinkSettings,
     pipeline::{
-        destination::{Unreachable, WAKE_TIMEOUT, Waking},
+        destination::{Claim, Unreachable, WAKE_TIMEOUT, Waking},
         offset::Offset,
     },
     table::Schema,
@@ -27,31 +27,80 @@ pub(crate) fn read_ca(settings: SinkSettings<'_>) -> anyhow::Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("--ca-file: cannot read `{}`", path.display()))
 }
 
+/// A crawl that runs without a cluster.
+pub struct Standalone {
+    /// The job name in the records of all such crawls.
+    pub job: &'static str,
+    /// Its `--name`.
+    pub name: Option<String>,
+    /// The hosts of its seeds, without `www.`.
+    pub hosts: Vec<String>,
+    /// The directory of its committed offsets.
+    pub offsets: PathBuf,
+    /// Whether those are about to be deleted.
+    pub is_fresh: bool,
+}
+
+/// What the check of a standalone crawl's sinks has found.
+#[derive(Default)]
+pub struct Checked {
+    /// For the user.
+    pub warnings: Vec<String>,
+    /// By sink, the `_job` of the crawl's rows in tables that other crawls may share.
+    pub row_jobs: BTreeMap<String, String>,
+}
+
 /// Checks the remote sinks of a standalone crawl, and waits for an idle service to wake. A sink that the last run used may
-/// be down: the spool bridges that. `offsets` is the directory of that run's committed offsets. Returns warnings.
-pub async fn check_crawl(
-    settings: SinkSettings<'_>,
-    offsets: Option<&Path>,
-    job: &str,
-) -> anyhow::Result<Vec<String>> {
-    let resumed = offsets.filter(|_| !settings.sinks.specs.is_empty());
-    let (used, ca) = (resumed.map(Offset::load_all).transpose()?.unwrap_or_default(), read_ca(settings)?);
-    let checks = settings.sinks.specs.iter().map(|spec| async {
-        let was_used = used.iter().any(|used| used.state.name == spec.name);
-        let idle = if was_used { Idle::Accept } else { Idle::Wait };
+/// be down: the spool bridges that.
+pub async fn check_crawl(settings: SinkSettings<'_>, crawl: &Standalone) -> anyhow::Result<Checked> {
+    let specs = &settings.sinks.specs;
+    if specs.is_empty() {
+        return Ok(Checked::default());
+    }
+    let used = match Offset::load_all(&crawl.offsets) {
+        Err(_) if crawl.is_fresh => Vec::new(),
+        loaded => loaded?,
+    };
+    let earlier = |spec: &Spec| {
+        let path = Offset::path(&crawl.offsets, spec);
+        used.iter().find(|used| used.state.name == spec.name || used.path == path).map(|used| &used.state)
+    };
+    let ca = read_ca(settings)?;
+    let checks = specs.iter().map(|spec| async {
+        let is_resumed = !crawl.is_fresh && used.iter().any(|used| used.state.name == spec.name);
+        let idle = if is_resumed { Idle::Accept } else { Idle::Wait };
         match check_one(spec, settings.rules, &ca, idle).await {
-            Err(error) if was_used && error.is::<Unreachable>() => Ok(()),
-            checked => checked,
+            Err(error) if is_resumed && error.is::<Unreachable>() => Ok(false),
+            checked => checked.map(|()| true),
         }
     });
-    try_join_all(checks).await?;
-    let mut warnings = Vec::new();
-    for spec in settings.sinks.specs.iter().filter(|spec| used.is_empty() && spec.is_remote()) {
-        if let Some(table) = spec.target.leftover(&schemas(spec, settings.rules)?, &ca, job).await? {
-            warnings.push(format!("warning: sink {}: the table {table} has rows of another crawl, of which this one updates and deletes those with the keys of its own items; empty it, or choose another `?prefix=`", spec.name));
+    let reached = try_join_all(checks).await?;
+
+    let mut checked = Checked::default();
+    for (spec, is_reached) in specs.iter().zip(reached) {
+        // The rows that an earlier release has written have the name that all crawls had.
+        let own_job = earlier(spec).map(|state| if state.job.is_empty() { crawl.job } else { &state.job });
+        let is_settled = !crawl.is_fresh && earlier(spec).is_some_and(|state| !state.job.is_empty());
+        if is_settled || !is_reached {
+            continue;
         }
+        let claim = spec.target.claim(&schemas(spec, settings.rules)?, &ca, crawl, own_job).await;
+        let Some(Claim { job, leftover }) = claim.with_context(|| format!("--sink `{}`", spec.name))? else {
+            continue;
+        };
+
+        if job != crawl.job && own_job.is_none() {
+            checked.warnings.push(format!(
+                "note: sink {}: another crawl uses these tables, so this one's rows have the _job `{job}`",
+                spec.name
+            ));
+        }
+        if let Some(table) = leftover.filter(|_| crawl.is_fresh || own_job.is_none()) {
+            checked.warnings.push(format!("warning: sink {}: the table {table} has rows of an earlier run of this crawl, of which this one updates and deletes only those with the keys of its own items; empty it, or choose another `?prefix=`", spec.name));
+        }
+        checked.row_jobs.insert(spec.name.clone(), job);
     }
-    Ok(warnings)
+    Ok(checked)
 }
 
 /// Checks the remote sinks of a job within ten seconds. A service that is still waking by then passes.

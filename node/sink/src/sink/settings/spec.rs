@@ -22,6 +22,7 @@ pub struct SinkConfig {
     pub(in crate::sink) spool_bytes: Option<u64>,
     /// Whether a sink of earlier runs may be missing.
     pub(in crate::sink) allows_removal: bool,
+    pub(in crate::sink) row_jobs: std::collections::BTreeMap<String, String>,
 }
 
 /// What the sinks need to know about a crawl.
@@ -52,6 +53,11 @@ pub(in crate::sink) struct Spec {
 }
 
 impl SinkConfig {
+    /// Takes the [`row_jobs`](super::check::Checked::row_jobs) that the check has chosen.
+    pub fn set_row_jobs(&mut self, jobs: std::collections::BTreeMap<String, String>) {
+        self.row_jobs = jobs;
+    }
+
     /// Validates the options that concern sinks.
     pub fn parse(options: &JobOptions) -> anyhow::Result<Self> {
         ensure!(options.sink.len() <= MAX_SINKS, "--sink can be given at most {MAX_SINKS} times");
@@ -80,7 +86,7 @@ impl SinkConfig {
         // A node may crawl all shards, each with a spool.
         let whole = options.spool_size.unwrap_or(dolomedes_storage::spool::SpoolOptions::default().max_bytes);
         let of_shard = options.shards.filter(|shards| *shards > 1).map(|shards| whole / u64::from(shards));
-        Ok(Self { specs, spool_bytes: of_shard.or(options.spool_size), allows_removal: false })
+        Ok(Self { specs, spool_bytes: of_shard.or(options.spool_size), ..Self::default() })
     }
 
     /// Stops delivering to the sinks of earlier runs that it lacks.

@@ -14,6 +14,7 @@ mod retention;
 mod rows;
 mod server;
 mod session;
+mod sharing;
 mod sql;
 mod tls;
 pub(in crate::sink) mod variables;
@@ -29,10 +30,11 @@ use self::{
 };
 use super::Kind;
 use crate::sink::{
+    Standalone,
     heal::{Repairs, Truth},
     pipeline::{
         batch::{Batch, Rejection, Stream},
-        destination::{Columns, Destination, Input, Location, Target, Waking},
+        destination::{Claim, Columns, Destination, Input, Location, Target, Waking},
         offset::Offset,
     },
     settings::remote::Address,
@@ -103,15 +105,15 @@ impl Target for Server {
         Ok(())
     }
 
-    async fn leftover(&self, schemas: &[Schema], ca: &[u8], job: &str) -> anyhow::Result<Option<String>> {
+    async fn claim(
+        &self,
+        schemas: &[Schema],
+        ca: &[u8],
+        crawl: &Standalone,
+        own_job: Option<&str>,
+    ) -> anyhow::Result<Option<Claim>> {
         let session = Session::open(self, ca).await?;
-        for rule in schemas.iter().filter_map(|schema| schema.rule.as_deref()) {
-            let table = session.names.table(Some(rule));
-            if session.has_rows(&table, job).await? {
-                return Ok(Some(table));
-            }
-        }
-        Ok(None)
+        heal::in_time(sharing::claim(&session, schemas, crawl, own_job)).await.map(Some)
     }
 
     async fn heal(&self, truth: &Truth<'_>, ca: &[u8]) -> anyhow::Result<Vec<Repairs>> {

@@ -1,5 +1,5 @@
-//! Which rows of a table a job can prove to have written. Standalone crawls all have one job name, and a name can be used again, so
-//! `_job` is no proof. The evidence is kept in the column `filled` of the offsets, whose entries are:
+//! Which rows of a table a job can prove to have written. A name can be used again, and the standalone crawls of earlier
+//! releases all had the same, so `_job` is no proof. The evidence is kept in the column `filled` of the offsets, whose entries are:
 //!
 //! - `#JOB#ID`: the job that the stream belongs to.
 //! - `RULE`: the stream has written rows of that rule.

@@ -1,0 +1,64 @@
+//! Keeps standalone crawls apart where they could meet: in the default directories, and in a database.
+
+use std::collections::HashSet;
+
+use anyhow::anyhow;
+use dolomedes_document::url::AsWritten as _;
+use dolomedes_options::Usage;
+use dolomedes_sink::sink::Standalone;
+use url::{Position, Url};
+
+use super::{explain, start};
+use crate::{config::CrawlConfig, model::job::JOB};
+
+fn parse<'a>(roots: impl IntoIterator<Item = &'a String>) -> Vec<Url> {
+    roots.into_iter().flat_map(|root| Url::parse_as_written(root)).collect()
+}
+
+/// The seeds of this run, and the directories of its rules' `start`.
+fn roots(config: &CrawlConfig) -> Vec<Url> {
+    parse(config.job.seeds.iter().chain(&start::directories(config.extract.rules.as_deref())))
+}
+
+fn site(url: &Url) -> &str {
+    url[Position::BeforeHost..Position::AfterPort].trim_prefix("www.")
+}
+
+/// Refuses an unnamed run that would join, or delete, the crawl of other sites.
+pub(super) fn check_same_crawl(config: &CrawlConfig) -> Result<(), Usage> {
+    if !config.is_unnamed || config.applies {
+        return Ok(());
+    }
+    // Opening the crawl reports a directory that cannot be read.
+    let Ok(Some(spec)) = explain::spec_in(&config.data_dir) else { return Ok(()) };
+    let (stored, given) = (parse(spec.seeds.iter().chain(&spec.starts)), roots(config));
+    let Some(first) = stored.first() else { return Ok(()) };
+    let sites: HashSet<&str> = stored.iter().map(site).collect();
+    if given.is_empty() || given.iter().any(|root| sites.contains(site(root))) {
+        return Ok(());
+    }
+
+    let effect = if config.fresh {
+        "whose results --fresh would delete"
+    } else {
+        "whose results would mix with these"
+    };
+    Err(Usage(anyhow!(
+        "`{}` holds a crawl of {}, {effect}; pass --name NAME for a separate crawl, or --data-dir dolomedes-data if you mean that one",
+        config.data_dir.display(),
+        site(first)
+    )))
+}
+
+/// What a database can know this crawl by, even after `--fresh`.
+pub(super) fn of(config: &CrawlConfig) -> Standalone {
+    let hosts =
+        roots(config).into_iter().filter_map(|root| Some(root.host_str()?.trim_prefix("www.").to_owned()));
+    Standalone {
+        job: JOB,
+        name: config.name().map(str::to_owned),
+        hosts: hosts.collect(),
+        offsets: config.data_dir.join("sinks"),
+        is_fresh: config.fresh,
+    }
+}
