@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use dolomedes_netproto::wire::ClientError;
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_server::snapshot::{Manifest, RestoreOptions, Restored, Results, SnapshotStore, restore, save};
 use indicatif::HumanBytes;
@@ -130,8 +131,12 @@ async fn execute(command: SnapshotCommand) -> anyhow::Result<(String, Exit)> {
                 (false, false) => Results::list(&client, progress).await.map(Some),
                 (false, true) => surviving_results(&client, progress).await.map(Some),
             };
-            let results =
-                results.context("nothing was saved; --without-results saves all but the results of jobs")?;
+            let results = results.map_err(|error| {
+                if error.is::<ClientError>() {
+                    return error;
+                }
+                error.context("nothing was saved; --without-results saves all but the results of jobs")
+            })?;
             let parts =
                 if local { client.take_local_snapshot().await? } else { client.take_snapshot().await? };
             let saved = save(&store, parts, keep, results).await?;

@@ -163,7 +163,7 @@ async fn create(
         match role {
             Some(role) => eprintln!("it has the {} role", role.name()),
             None => eprintln!(
-                "it has the admin role, so it can manage tokens and remove nodes; limit it with --role"
+                "it has the admin role, so it can manage tokens and remove nodes; limit it with --role read, or another role"
             ),
         }
     }

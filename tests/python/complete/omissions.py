@@ -54,7 +54,7 @@ def test_a_denied_page_is_no_loss_only_beside_a_working_session(denial, session)
         assert strictly(job)
 
 
-@pytest.mark.parametrize(("names", "action"), [(range(20), "?take"), ("abcdefghijklmnop", "übernehmen")])
+@pytest.mark.parametrize(("names", "action"), [(range(20), "mine"), ("abcdefghijklmnop", "übernehmen")])
 def test_links_that_only_redirect_back_are_stopped_for_good(names, action):
     pages, changed = [f"/t/{name}/" for name in names], []
 
@@ -106,8 +106,8 @@ def test_a_latin1_header_gives_way_only_to_a_declaration_that_fits(title, actual
 
 
 def test_a_redirect_to_the_list_with_a_message_is_an_action_too():
-    site = Site({"/": front(20)}, default=lambda it: redirect("/?saved=1") if it.query else html(links("?take"), title=it.path))
-    assert omitted(Crawl(site.url(), *LOGIN)) == [["actions"], []] and sum(it.query == "take" for it in site.log) == 3
+    site = Site({"/": front(20)}, default=lambda it: redirect("/?saved=1") if it.query else html(links("?owner=ada"), title=it.path))
+    assert omitted(Crawl(site.url(), *LOGIN)) == [["actions"], []] and sum(it.query == "owner=ada" for it in site.log) == 3
 
 
 def test_links_for_members_are_no_loss_to_a_visitor():

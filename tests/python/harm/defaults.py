@@ -245,7 +245,10 @@ def test_two_crawls_keep_their_rows_in_one_database(names):
         for folder, site, wood, name in crawls[:: -1 if how == "anew" else 1]:
             command = ["crawl", site.url("/", f"{wood}.test"), "--rules", rules, "--sink", database.url, "--strict"]
             command += ["--name", name] if name else []
-            Folder().fetch(*command) if how == "anew" else folder.fetch(*command, how)
+            if how == "anew":
+                Folder().fetch(*command)
+            else:
+                folder.fetch(*command, how)
         equal(database.sql("SELECT _job, wood FROM items_desk ORDER BY 1").split(), ["crawl|oak", f"crawl:{names[1] or 'elm.test'}|elm"])
 
 
@@ -257,7 +260,9 @@ def test_an_exclusion_holds_for_seeds_and_sitemaps():
     contains(cluster("job", "update", "web", "--exclude", "/start", code=None).stderr, "nothing was changed", "--remove-seed")
 
     cluster("job", "update", "web", "--exclude", f":{other.port}/", "--exclude", "/private/")
-    kept.log.clear(), other.log.clear()
+    contains(Folder().fetch("crawl", other.url(), "--exclude", f":{other.port}/", code=2).stderr, "nothing would be fetched")
+    kept.log.clear()
+    other.log.clear()
     cluster("job", "refresh", "web", "--wait")
     equal(({request.path for request in kept.log} - {"/robots.txt"}, other.log), ({"/start"}, []))
 

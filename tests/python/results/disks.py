@@ -18,7 +18,7 @@ def test_three_disks_are_lost_while_bits_flip_on_a_fourth():
     job = cluster.submit(
         shop, "--shards", 4, "--warc", "--rules-text", RULES, "--sink", "csv", "--sink", "parquet", "--wait", delay=100
     )
-    assert (job["options"]["copies"], job["missing_copies"]) == (2, [])
+    assert job["missing_copies"] == [] and {part["good"] for part in cluster.json("job", "copies", "shop")["parts"]} == {2}
     before = cluster.export()
     assert len(before.items()) == shop.size == sum(name.startswith("files/") for name in content(before))
     shop.routes.clear()

@@ -208,7 +208,7 @@ def test_a_built_request_outside_the_scope_and_a_strict_run_without_items_fail()
     with pytest.raises(IncompleteError, match=r'(?s)built\.test.*scope="any" fresh=True'):
         crawl(shop().url(), parse, strict=True).wait()
     with pytest.raises(IncompleteError, match="1 no_items"):
-        crawl(shop().url(), parse, strict=True, exclude="built", fresh=True).wait()
+        crawl(shop().url(), parse, strict=True, exclude="built", name="another").wait()
 
 
 class Offer(pydantic.BaseModel):

@@ -4,7 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use dolomedes_document::url::AsWritten as _;
+use dolomedes_document::url::{
+    AsWritten as _,
+    scope::{Scope, ScopeKind},
+};
 use dolomedes_fetch::AddressLimit;
 use dolomedes_items::RuleVersion;
 use dolomedes_options::{
@@ -190,13 +193,22 @@ fn extraction(options: &JobOptions, version: Option<RuleVersion>) -> ExtractConf
     }
 }
 
-/// Refuses a job that has neither seeds nor rules with `start`.
+/// Refuses a job that has neither rules with `start` nor a seed that it may request.
 pub fn require_start(config: &CrawlConfig) -> anyhow::Result<()> {
     let has_start = |text: &String| RuleSet::parse(text).is_ok_and(|rules| rules.has_start());
-    if !config.job.seeds.is_empty() || config.extract.rules.as_ref().is_some_and(has_start) {
+    if config.extract.rules.as_ref().is_some_and(has_start) {
         return Ok(());
     }
-    seeds(&[]).map(drop)
+    let Some(first) = config.job.seeds.first() else { return seeds(&[]).map(drop) };
+
+    let scope = Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude)?;
+    let is_excluded = |text: &String| seed(text).is_ok_and(|url| scope.excludes_site(&url));
+    ensure!(
+        !config.job.seeds.iter().all(is_excluded),
+        "--exclude covers the whole site of every seed, such as {}, so nothing would be fetched; narrow the pattern",
+        redact::url_and_query(first)
+    );
+    Ok(())
 }
 
 /// Parses the start URLs of a crawl.

@@ -44,7 +44,7 @@ pub(super) fn check_same_crawl(config: &CrawlConfig) -> Result<(), Usage> {
         "whose results would mix with these"
     };
     Err(Usage(anyhow!(
-        "`{}` holds a crawl of {}, {effect}; pass --name NAME for a separate crawl, or --data-dir dolomedes-data if you mean that one",
+        "`{}` holds a crawl of {}, {effect}; pass --name NAME for a separate crawl, or --data-dir 'dolomedes-data' if you mean that one",
         config.data_dir.display(),
         site(first)
     )))

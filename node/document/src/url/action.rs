@@ -17,7 +17,7 @@ const AMBIGUOUS_VERBS: &str = "del trash spam cancel close reopen lock ban block
     complete";
 /// The names of further pages about an object. A button with any other name may do something to it.
 const VIEWS: &str = "view show open read detail details info preview print edit history log logs comments files download \
-    export pdf csv raw amp embed feed rss invoice receipt page all more next prev previous";
+    export pdf csv raw amp embed feed rss invoice receipt page all more next prev previous timeline activity revisions reply";
 const ACTION_PARAMETERS: &str =
     "action action2 act do mode op operation task cmd command route func method sa";
 /// The parameters in which a site without URL rewriting has its path.
@@ -220,7 +220,11 @@ impl<'a> Parts<'a> {
     fn has_bare_word(&self) -> bool {
         let is_order =
             |(name, value): &Parameter<'_>| value.is_empty() && is_word(name) && !is_one_of(VIEWS, name);
-        self.is_before_id && self.query.len() == 1 && self.query.iter().all(is_order)
+        // The number in `/page/2` is no object.
+        self.is_before_id
+            && !is_one_of(VIEWS, self.name)
+            && self.query.len() == 1
+            && self.query.iter().all(is_order)
     }
 
     fn route(&self) -> Option<&str> {
@@ -446,7 +450,7 @@ mod tests {
             /report.pdf?token=9f8e7d6c5b4a /get?token=9f8e7d6c5b4a&expires=99 /?action=download&_wpnonce=1
             /?annonce=7 /?action=edit /?mode=deleted /?status=trash /?disable_cache=1 /list?page_token=9f8e7d6c5b4a
             /t/delete-user/12 /wiki/Special:Log/delete /commands/destroy /tag/delete/feed /cart /?title=Delete
-            /posts/7?print /index.php?about /list/7?q=&sort= /showthread.php?7-a-title
+            /posts/7?print /blog/page/2/?et_blog /index.php?about /list/7?q=&sort= /showthread.php?7-a-title
             /a.pdf?page=2&token=9f8e7d6c5b4a /authorize?client_id=a&response_type=code&nonce=1 /commit?id=0123456789abcdef0123456789abcdef";
         for (paths, expected) in [
             (logouts, Some(Sign::Logout)),

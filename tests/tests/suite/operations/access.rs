@@ -44,13 +44,20 @@ fn every_rpc_checks_the_role() {
     let follower = &cluster.nodes[1].address;
     let files = prost_types::FileDescriptorSet::decode(DESCRIPTORS).unwrap().file;
     ok(&cluster, "cluster token create").says(&["admin role", "--role read"]);
-    for role in ["read", "write", "admin"] {
+    for role in ["produce", "consume", "coordinate", "read", "write", "admin"] {
         let text = ok(&cluster, &format!("cluster token create --role {role} --label {role}")).stdout;
         let token: Token = text.parse().unwrap();
         for (file, service) in files.iter().flat_map(|file| std::iter::repeat(file).zip(&file.service)) {
             for method in service.method.iter().map(|method| method.name()).filter(|name| *name != "Enrol") {
                 let among = |names: &str| names.split(' ').any(|name| name == method);
-                let allowed = role == "admin" || among(READ_ONLY) || (role == "write" && !among(ADMIN_ONLY));
+                let allowed = match role {
+                    "produce" => among("Status Put PutStream"),
+                    "consume" => among("Status Attach Claim Renew Complete Consume"),
+                    "coordinate" => among("Status Get List Watch Txn") || service.name() == "Locks",
+                    "read" => among(READ_ONLY),
+                    "write" => !among(ADMIN_ONLY),
+                    _ => true,
+                };
                 let path = format!("/{}.{}/{method}", file.package(), service.name());
                 let code = runtime.block_on(call(follower, &token, &path));
                 assert_ne!(code, Code::Unauthenticated, "{role} {path}");

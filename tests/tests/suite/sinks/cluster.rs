@@ -39,7 +39,8 @@ fn removing_a_lost_node_fetches_only_its_undelivered_pages_needs_servers() {
     let sink = |password: &str| format!("clickhouse://crawler:{password}@127.0.0.1:{}/shop", server.port);
     submit(&lab, &seed, &["--sink", "-"]).expect_code(2).says(&["only with `crawl`"]);
     submit(&lab, &seed, &["--sink", &sink("wrong")]).expect_code(1).says(&["login failed"]);
-    submit(&lab, &seed, &["--sink", &sink("hunter2%40%2Fx"), "--delay", "200"]).expect_code(0);
+    submit(&lab, &seed, &["--sink", &sink("hunter2%40%2Fx"), "--delay", "200", "--copies", "1"])
+        .expect_code(0);
     lab.wait_for_pages("shop", 100);
     lab.job(&["pause", "shop"]).expect_code(0);
     until("everything is delivered", || nodes(&lab).iter().all(|node| node["delivered"] == true));
