@@ -242,7 +242,7 @@ class JobOptions(SharedOptions, total=False):
     shards: int
     """Divide the job's hosts among this many Raft groups, so that each node stores only a part of its frontier; this costs CPU time, and a job of one host gains nothing [default: 1]."""
     copies: int
-    """Keep the job's results on this many nodes [default: 2; 1 with a single node, or if remote sinks get all the output]."""
+    """Keep the job's results on this many nodes [default: 2, or 1 while the cluster has a single node besides workers]."""
     priority: int
     """Which jobs go first when more have work than a node runs at once, from 0 (last) to 9 (first) [default: 5]."""
     node_zone: str | Sequence[str]
