@@ -317,13 +317,14 @@ mod tests {
     #[test]
     fn an_exclusion_removes_a_seed_only_with_its_host_and_its_items() {
         for (changes, seeds) in [
-            (json!({"exclude": ["//a/"], "drop-excluded": true}), 1),
-            (json!({"exclude": ["//a/"]}), 2),
-            (json!({"exclude": ["/x"], "drop-excluded": true}), 2),
+            (json!({"exclude": ["//a/"], "drop-excluded": true}), Some(1)),
+            (json!({"exclude": ["//a/"]}), Some(2)),
+            (json!({"exclude": ["/y"], "drop-excluded": true}), Some(2)),
+            (json!({"exclude": ["/x"], "drop-excluded": true}), None),
         ] {
             let request = ChangeJobRequest { options: changes.to_string(), ..Default::default() };
-            let change = Change::new(&spec(&json!({})).unwrap(), &request).unwrap();
-            assert_eq!(change.spec.seeds.len(), seeds, "{changes}");
+            let change = Change::new(&spec(&json!({})).unwrap(), &request);
+            assert_eq!(change.ok().map(|change| change.spec.seeds.len()), seeds, "{changes}");
         }
     }
 
