@@ -37,14 +37,15 @@ def test_a_snapshot_with_results_is_incremental_and_nothing_is_fetched_again():
 
 def test_a_scheduled_snapshot_has_the_results_or_says_why_not():
     store, shop = temporary_directory(), Shop()
-    cluster = ShopCluster(2, "--snapshots", store, "--snapshot-every", "1s", "--keep-snapshots", 2, bootstrap=["--voters", 1])
-    cluster.submit(shop, "--copies", 1, "--wait")
+    cluster = ShopCluster(1, "--snapshots", store, "--snapshot-every", "1s", "--keep-snapshots", 2, bootstrap=["--voters", 1])
+    cluster.nodes.append(Node("--join", cluster.nodes[0].address, "--zone", "far"))
+    cluster.submit(shop, "--copies", 1, "--node-zone", "far", "--wait")
 
     def listed():
         # Retention may delete a snapshot while it is being listed.
         return json.loads(dolomedes("snapshot", "list", "--from", store, "--json").finish(None).stdout)["snapshots"]
 
-    wait_for("saved results", lambda: list(store.glob("*/*.pack")) and all(it["results"] for it in listed()))
+    wait_for("saved results", lambda: list(store.glob("*/*.pack")) and {it["results"] for it in listed()} == {True})
     assert cluster.nodes[1].files()
     cluster.nodes[1].kill()
     wait_for("a snapshot of the rest", lambda: {it["results"] for it in listed()} == {True, False})
