@@ -260,7 +260,9 @@ def test_an_exclusion_holds_for_seeds_and_sitemaps():
     contains(cluster("job", "update", "web", "--exclude", "/start", code=None).stderr, "nothing was changed", "--remove-seed")
 
     cluster("job", "update", "web", "--exclude", f":{other.port}/", "--exclude", "/private/")
-    contains(Folder().fetch("crawl", other.url(), "--exclude", f":{other.port}/", code=2).stderr, "nothing would be fetched")
+    (seeds := temporary_directory() / "seeds").write_text(other.url())
+    for given in [other.url()], ["--seeds", seeds]:
+        contains(Folder().fetch("crawl", *given, "--exclude", f":{other.port}/", code=2).stderr, "nothing would be fetched")
     kept.log.clear()
     other.log.clear()
     cluster("job", "refresh", "web", "--wait")

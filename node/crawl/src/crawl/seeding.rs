@@ -41,6 +41,10 @@ pub(super) async fn open_file(config: &mut CrawlConfig) -> anyhow::Result<Option
     })
     .await??;
     config.job.seeds.extend(first);
+    // The rest of a longer file may have seeds that are not excluded.
+    if !config.job.seeds.is_empty() && reader.streaming_notice().is_none() {
+        crate::config::resolve::require_start(config)?;
+    }
     Ok(Some(reader))
 }
 
