@@ -7,7 +7,7 @@ const PEER: [&str; 1] = ["dolomedes/peer/v1/peer.proto"];
 /// The directories of the public API.
 const API: [&str; 2] = ["proto/dolomedes/v1", "proto/dolomedes/ext/v1"];
 /// Messages that the dashboard and `cluster health` show as JSON.
-const AS_JSON: [&str; 19] = [
+const AS_JSON: [&str; 20] = [
     "NodePlacement",
     "GroupMove",
     "HealthReply",
@@ -26,6 +26,7 @@ const AS_JSON: [&str; 19] = [
     "Problem",
     "Shortfall",
     "ShortfallList",
+    "SiteShortfall",
     "SnapshotSchedule",
 ];
 

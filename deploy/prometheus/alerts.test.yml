@@ -17,6 +17,7 @@ tests:
       - {series: 'crawler_sink_failing', values: 0+0x20}
       - {series: 'crawler_parts_at_risk', values: 0+0x20}
       - {series: 'crawler_round_incomplete', values: 0+0x17 1 1 1}
+      - {series: 'crawler_site_held_seconds', values: 128400+60x20}
       - {series: 'crawler_round_late', values: 0+0x17 1 1 1}
       - {series: 'crawler_round_stalled_seconds', values: 0+60x20}
       - {series: 'crawler_raft_leader{instance="a"}', values: 1+0x20}
@@ -63,6 +64,7 @@ tests:
       - {series: 'crawler_snapshot_failing', values: 1+0x20}
       - {series: 'crawler_parts_at_risk', values: 1+0x20}
       - {series: 'crawler_round_incomplete{crawl_job="a"}', values: 1+0x20}
+      - {series: 'crawler_site_held_seconds{crawl_job="a"}', values: 129600+60x20}
       - {series: 'crawler_round_late{crawl_job="a"}', values: 1+0x20}
       - {series: 'crawler_round_stalled_seconds{crawl_job="a"}', values: 3600+60x20}
       - {series: 'crawler_snapshot_age_seconds', values: 201+0x20}
@@ -85,5 +87,6 @@ tests:
           - {labels: '{alertname="DolomedesSnapshotOld"}', value: 1}
           - {labels: '{alertname="DolomedesResultsAtRisk"}', value: 1}
           - {labels: '{alertname="DolomedesRoundIncomplete"}', value: 1}
+          - {labels: '{alertname="DolomedesSiteHeld"}', value: 1}
           - {labels: '{alertname="DolomedesRoundLate"}', value: 1}
           - {labels: '{alertname="DolomedesRoundStuck"}', value: 1}

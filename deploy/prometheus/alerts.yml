@@ -135,6 +135,15 @@ groups:
           summary: The last round of job {{ $labels.crawl_job }} is incomplete
           description: '`dolomedes job show NAME` says what it lacks, and what to do.'
 
+      - alert: DolomedesSiteHeld
+        expr: max by (job, crawl_job) (crawler_site_held_seconds) > 36 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A site of job {{ $labels.crawl_job }} has been held for over 36 hours, so its rows are old
+          description: '`dolomedes job sites NAME` says why. Repair the rules, or accept the round.'
+
       - alert: DolomedesRoundLate
         expr: max by (job, crawl_job) (crawler_round_late) == 1
         for: 10m

@@ -26,7 +26,7 @@ use crate::{
 /// The format of a new file.
 const FIRST_FORMAT: u32 = 1;
 /// The newest cluster version whose directories this binary opens. The layout of the file is the same in all.
-pub const MAX_FORMAT: u32 = 6;
+pub const MAX_FORMAT: u32 = 7;
 /// Size of a slot. The two slots lie in different blocks of any common file system.
 const SLOT_BYTES: usize = 8192;
 /// Checksum and length before a slot's body.

@@ -24,6 +24,8 @@ def pytest_configure(config):
     if not os.access(os.environ.get("DOLOMEDES_BIN", ""), os.X_OK):
         raise pytest.UsageError("DOLOMEDES_BIN is not a program; use `tests/run --python`")
     os.environ[OWNER_VARIABLE] = OWNER
+    # Most tests judge records and verdicts. Those of the exit code set it to 0.
+    os.environ["DOLOMEDES_ALLOW_INCOMPLETE"] = "1"
     api.settings.site = config.getoption("site")
     for name in list(os.environ):
         if name.lower().endswith("_proxy") or name.startswith(("FIRECRAWL_", "DOLOMEDES_TOKEN")):

@@ -295,6 +295,8 @@ impl Process {
     /// # Panics
     /// If it cannot be started.
     pub fn start(mut command: Command) -> Self {
+        // Most tests judge records and verdicts. Those of the exit code pass --strict.
+        command.env("DOLOMEDES_ALLOW_INCOMPLETE", "1");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let started = Instant::now();
         let mut child = command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const MIN_CLUSTER_VERSION: u32 = 6;
 
 /// The newest cluster version that this binary supports.
-pub const MAX_CLUSTER_VERSION: u32 = 6;
+pub const MAX_CLUSTER_VERSION: u32 = 7;
 
 /// Maximum payload of a frame, in bytes. A batch of appends or a snapshot chunk fits easily.
 pub const MAX_FRAME: usize = 8 << 20;

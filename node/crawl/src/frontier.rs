@@ -344,6 +344,38 @@ impl Frontier {
         }
     }
 
+    /// The same with its version, which is 0 if there is none.
+    pub(crate) async fn versioned_checkpoint(&self, name: &str) -> Result<(u64, Bytes), SubmitError> {
+        let found = match self {
+            Self::Embedded(group) => {
+                let found = group.view(|reader, generation| {
+                    State::new(reader, group.number(), generation).checkpoint(name)
+                });
+                found
+                    .map_err(|_| SubmitError::Closed)?
+                    .map(|checkpoint| (checkpoint.version, checkpoint.value))
+            }
+            Self::Cluster(shared) => {
+                shared.with_retries(true, || shared.node.versioned_checkpoint(name)).await?
+            }
+        };
+        Ok(found.unwrap_or_default())
+    }
+
+    /// Writes a checkpoint that has no other writer.
+    pub(crate) async fn set_checkpoint(&self, name: &str, value: Bytes) -> Result<(), SubmitError> {
+        if let Some(version) = self.swap_checkpoint(name, 0, Some(value.clone())).await? {
+            self.swap_checkpoint(name, version, Some(value)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether every node that may reconcile the job also publishes it.
+    pub(crate) fn has_audits(&self) -> bool {
+        let Self::Cluster(shared) = self else { return true };
+        shared.node.cluster_version() >= dolomedes_raft::version::SITES_VERSION
+    }
+
     /// Writes or removes a checkpoint if it has this `version`, which is 0 for none. Otherwise returns its version.
     pub(crate) async fn swap_checkpoint(
         &self,

@@ -14,6 +14,7 @@ mod model;
 pub mod observe;
 pub mod politeness;
 pub mod post;
+pub mod publication;
 mod reconcile;
 pub use dolomedes_robots as robots;
 mod schedule;

@@ -164,6 +164,16 @@ impl Digests {
         self.keys().filter(|(.., key)| !present.contains(key)).collect()
     }
 
+    /// Whether the page had items of this rule with keys.
+    pub(super) fn has_keys_of(&self, rule: &str) -> bool {
+        self.keyed.iter().any(|it| it.name == rule)
+    }
+
+    /// Remembers that the page still has those.
+    pub(super) fn keep_keys_of(&mut self, rule: &str, last: &Self) {
+        self.keyed.extend(last.keyed.iter().filter(|it| it.name == rule).cloned());
+    }
+
     fn rule(&self, name: &str) -> Option<&RuleDigests> {
         self.rules.iter().find(|rule| rule.name == name)
     }

@@ -6,8 +6,8 @@ use dolomedes_results::record::Change;
 use dolomedes_rules::{self as rules, Content, ContentFormat, FieldError, FileKind, Item, Problem};
 
 use super::{
-    Comparison, Digests, Held, Input, Line, Output, RuleVersion, changes::Difference, documents, hash,
-    item_id,
+    Comparison, Digests, Held, Input, Line, Output, RuleVersion, Sample, changes::Difference, documents,
+    hash, item_id,
 };
 
 const TRUNCATED: &str = "the page is incomplete, so values may be cut off or missing; `cap` in its record says why, and --max-body raises the size limit";
@@ -87,6 +87,11 @@ fn review_items(input: &Input, output: &mut Output) {
         }
     }
 
+    let extraction = &output.found.extraction;
+    for (rule, _) in &extraction.counts {
+        output.samples.push(Sample::of(extraction.items.iter().filter(|item| item.rule == *rule)));
+    }
+
     let mut data = Vec::new();
     let mut data_hash = 0;
     for item in &output.found.extraction.items {
@@ -105,7 +110,7 @@ fn write_items(input: &Input, version: Option<&RuleVersion>, with: &Comparison, 
     let mut keyed: Vec<(u128, Item)> = Vec::new();
     let mut positions = HashMap::new();
     for item in std::mem::take(&mut output.found.extraction.items) {
-        let Some(key) = key_hash(&item, version) else {
+        let Some(key) = key_hash(&item, version, with.key_site.as_deref()) else {
             unkeyed.push(item);
             continue;
         };
@@ -115,14 +120,34 @@ fn write_items(input: &Input, version: Option<&RuleVersion>, with: &Comparison, 
             Some((_, earlier)) => {
                 if earlier.data != item.data {
                     output.conflicts.push(item.rule.clone());
+                    let [own, other] = [&item, earlier].map(|it| Held::of(it.clone(), std::iter::empty()));
+                    let key = version.and_then(|it| it.profile(&item.rule)).map_or(&[][..], |it| &it.key);
+                    if own.is_another_thing(&other.digest(), key) {
+                        output.collisions.push(item.rule.clone());
+                    }
                 }
                 output.duplicates.push(item.rule);
             }
         }
     }
 
+    // A page whose items have all lost their keys keeps its rows. New ones would stand beside them.
+    let mut unrecognized = Vec::new();
+    for rule in version.into_iter().flat_map(|version| &version.profiles) {
+        let has_lost_keys = !rule.key.is_empty()
+            && with.last.has_keys_of(&rule.name)
+            && keyed.iter().all(|(_, item)| item.rule != rule.name);
+        if has_lost_keys && unkeyed.extract_if(.., |item| item.rule == rule.name).count() > 0 {
+            unrecognized.push(&rule.name);
+        }
+    }
+
     let rules_version = version.map_or("", |version| &version.id);
     output.digests = Digests::of(&unkeyed, rules_version);
+    for rule in unrecognized {
+        output.lacks_key = true;
+        output.digests.keep_keys_of(rule, &with.last);
+    }
     let mut changes = with.marks.then(|| with.last.changes(&unkeyed, &output.digests)).into_iter().flatten();
     let downloads: Vec<_> = version.into_iter().flat_map(|version| version.rules.downloads()).collect();
     let profile_of = |item: &Item| version?.profile(&item.rule);
@@ -196,7 +221,11 @@ fn write_items(input: &Input, version: Option<&RuleVersion>, with: &Comparison, 
     }
 }
 
-fn key_hash(item: &Item, version: Option<&RuleVersion>) -> Option<u128> {
-    let text = serde_json::json!([item.rule, version?.rules.key_of(item)?]).to_string();
-    Some(hash(&text))
+fn key_hash(item: &Item, version: Option<&RuleVersion>, site: Option<&str>) -> Option<u128> {
+    let key = version?.rules.key_of(item)?;
+    let parts = match site {
+        Some(site) => serde_json::json!([item.rule, key, site]),
+        None => serde_json::json!([item.rule, key]),
+    };
+    Some(hash(&parts.to_string()))
 }

@@ -5,9 +5,6 @@ use dolomedes_results::record::Change;
 
 use super::{Comparison, Digests, Line, RuleVersion, item_id};
 
-/// The file with the `gone` lines of a crawl without `--only-changes`.
-pub const GONE_FILE: &str = "gone.jsonl";
-
 /// An item that its page had at the last visit, and now lacks.
 #[derive(Clone, Debug)]
 pub struct Missed {

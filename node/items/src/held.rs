@@ -128,6 +128,27 @@ impl Held {
         differs
     }
 
+    /// Whether most values outside its `key` differ from those in the `digest` of another item with that key. One product in two
+    /// categories differs in one field or two.
+    pub fn is_another_thing(&self, digest: &[u8], key: &[String]) -> bool {
+        let own = self.digest();
+        if own.len() != digest.len() || !digest.len().is_multiple_of(FIELD_BYTES) {
+            return false;
+        }
+
+        let empty = ["null", "\"\"", "[]"].map(|json| xxh3_64(json.as_bytes()).to_le_bytes());
+        let is_filled = |field: &[u8]| empty.iter().all(|hash| field[NAME_BYTES..] != *hash);
+        let (mut compared, mut differing) = (0, 0);
+        let pairs = own.chunks(FIELD_BYTES).zip(digest.chunks(FIELD_BYTES));
+        for ((name, _), (own, other)) in self.fields.iter().zip(pairs) {
+            if !key.contains(name) && is_filled(own) && is_filled(other) {
+                compared += 1;
+                differing += usize::from(own != other);
+            }
+        }
+        differing >= 2 && differing > compared / 2
+    }
+
     /// Replaces its `fetched_at`.
     pub fn set_time(&mut self, time: String) {
         self.fetched_at = time;

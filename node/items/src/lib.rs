@@ -12,6 +12,7 @@ mod health;
 mod held;
 mod masked;
 mod pool;
+mod sample;
 
 use std::{collections::HashSet, path::Path, sync::Arc};
 
@@ -32,15 +33,13 @@ use url::Url;
 pub use self::{
     changes::Digests,
     extraction::extract,
-    gone::{GONE_FILE, Missed},
+    gone::Missed,
     health::{Health, Symptom, describe},
     held::Held,
     masked::masked_rules,
     pool::submit as on_pool,
+    sample::Sample,
 };
-
-/// The name of the output file.
-pub const FILE: &str = "items.jsonl";
 
 /// Relations of one link in a header.
 const MAX_RELATIONS: usize = 16;
@@ -213,6 +212,8 @@ pub struct Comparison {
     pub only_changes: bool,
     /// The URL in the items' ids, if it is not the requested one, which may hold a session id or stand for several requests.
     pub id_url: Option<String>,
+    /// What tells the page's keys from those of other sites. The first site of a job has nothing.
+    pub key_site: Option<String>,
     /// Whether the page may lack some of its content, so that no item counts as gone.
     pub is_partial: bool,
     /// The `version` of the items without a key.
@@ -236,6 +237,10 @@ pub struct Output {
     pub duplicates: Vec<String>,
     /// The same for those of them that had other values than the earlier one.
     pub conflicts: Vec<String>,
+    /// The same for those of them that are other things altogether, and not other views of the same.
+    pub collisions: Vec<String>,
+    /// For each rule in the `counts` of `found`.
+    pub samples: Vec<Sample>,
     /// Hash of the items' fields, if a rule with fields matched. It shows the trap detector what is new.
     pub data_hash: Option<u64>,
     /// What to compare the next visit with.

@@ -491,7 +491,7 @@ options! {
     /// Download every page of a recrawl, without conditional requests
     #[arg(long, help_heading = "Recrawl")]
     full: bool [since 4, update 4],
-    /// Trust a page's ETag and Last-Modified only this long after its last download, such as 7d [default: no limit]
+    /// Trust a page's ETag and Last-Modified only this long after its last download, such as 2d [default: 7 to 30 days, by page]
     #[arg(long, value_name = "DURATION", value_parser = units::duration, help_heading = "Recrawl")]
     #[serde(deserialize_with = "units::de::millis")]
     max_validator_age: Option<u64> [since 4, update 4],

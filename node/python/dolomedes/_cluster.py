@@ -187,6 +187,14 @@ class Job:
         self.wait()
         return to_pandas(self.current_items(rule), self._callbacks.declared(rule))
 
+    def sites(self) -> list[dict[str, Any]]:
+        """Each site as of the last audit, with its `state`, `rows`, `published_at` and `findings`."""
+        return list(json.loads(self._cluster._call("GET", f"{self._path}/sites"))["sites"])
+
+    def accept(self, *sites: str) -> None:
+        """Takes the held rounds of these sites for right. `wait` returns when they are published."""
+        self._cluster._call("POST", f"{self._path}/sites/accept", {"sites": sites})
+
     def why(self, url: str) -> dict[str, Any]:
         return dict(json.loads(self._cluster._call("GET", f"{self._path}/why?{urlencode({'url': url})}")))
 

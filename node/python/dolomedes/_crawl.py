@@ -199,7 +199,7 @@ class Crawl:
         # The command takes a rule that has never had an item for a mistyped one.
         is_callback = rule in self._spider.callbacks.by_name
         with tempfile.TemporaryFile() as lines:
-            command = [binary(), "items", *([f"--rule={rule}"] if rule and not is_callback else []), str(self.out)]
+            command = [binary(), "items", "--allow-incomplete", *([f"--rule={rule}"] if rule and not is_callback else []), str(self.out)]
             ended = subprocess.run(command, stdout=lines, stderr=subprocess.PIPE, text=True, check=False)
             if ended.returncode:
                 raise DolomedesError(ended.stderr.removeprefix("dolomedes: ").strip())
@@ -217,6 +217,21 @@ class Crawl:
                 RuntimeWarning,
                 stacklevel=2,
             )
+
+    def sites(self) -> list[dict[str, Any]]:
+        """After the crawl's end, each site with its `state`, `rows`, `published_at` and `findings`."""
+        self.wait()
+        return self._sites()
+
+    def accept(self, *sites: str) -> None:
+        """Takes the held rounds of these sites for right. The next crawl with this name publishes them."""
+        self._sites(*(f"--accept={site}" for site in sites))
+
+    def _sites(self, *arguments: str) -> list[dict[str, Any]]:
+        ended = subprocess.run([binary(), "sites", "--json", *arguments, str(self.out)], capture_output=True, text=True, check=False)
+        if ended.returncode:
+            raise DolomedesError(ended.stderr.removeprefix("dolomedes: ").strip())
+        return [json.loads(line) for line in ended.stdout.splitlines()]
 
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items as a `pyarrow.Table`."""

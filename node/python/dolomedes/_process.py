@@ -107,7 +107,8 @@ class Crawler:
     def failure(self) -> DolomedesError | None:
         """Call it after `stop`."""
         code = self._process.returncode
-        if code == 0:
+        # The summary says what an incomplete result lacks.
+        if code in (0, 3):
             return None
         if code < 0 or code > 128:
             return DolomedesError(f"the crawler was stopped by signal {abs(code) % 128}; run it again to resume")

@@ -92,10 +92,12 @@ class Summary:
             how = "job.refresh()" if "state" in self.record else "retry_failed=True"
             retry = f"; then retry the failed pages ({how})" if shortfall["retryable"] else ""
             lines.append(f"    {shortfall['remedy']}{retry}")
+        lines += [f"  {site['site']} is {site['state']}: {site['cause']}" for site in self.record.get("sites") or []]
         return "\n".join(lines)
 
     def report(self, strict: bool) -> None:
-        if self.complete:
+        # A result that ends at the user's own budget is all that was asked for.
+        if self.complete or [it["kind"] for it in self.shortfalls] == ["budget_reached"]:
             return
         if strict:
             raise IncompleteError(str(self))

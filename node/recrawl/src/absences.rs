@@ -1,6 +1,6 @@
 //! Chooses the pages that are read again before items are deleted, and holds deletions back if a listing stays unreliable.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use dolomedes_machine::command::shortfalls::Shortfall;
 use dolomedes_results::fault::shortfall::Kind;
@@ -19,8 +19,8 @@ pub(crate) struct Absences {
     pub owners: HashSet<u64>,
     /// The items that only one of two readings has had.
     pub fleeting: u64,
-    /// Whether robots.txt has begun to disallow pages with items. A missing item may have moved to such a page.
-    pub has_disallowed: bool,
+    /// By site, a page with items that robots.txt has begun to disallow. A missing item may have moved to such a page.
+    pub disallowed: BTreeMap<u32, String>,
 }
 
 impl Absences {
@@ -64,27 +64,26 @@ impl Absences {
         pages
     }
 
-    /// Why the listings cannot be believed. `usual_repeats` is the most repeated entries that a sound round has had.
-    pub(crate) fn objection(&self, listings: &Listings, usual_repeats: u64) -> Option<Shortfall> {
+    /// Why listings cannot be believed. `usual_repeats` is the most repeated entries that a sound round has had.
+    pub(crate) fn objections(&self, listings: &Listings, usual_repeats: u64) -> Vec<Shortfall> {
+        let has_more_repeats = self.fleeting > 0 || listings.repeated() > usual_repeats;
+        let mut objections = Vec::new();
         for listing in &listings.all {
             if let Some((distinct, total)) = listing.deficit {
                 let cause = format!(
                     "the listing states {total} entries, but repeats some and has only {distinct} different ones; no item is marked as gone"
                 );
-                return Some(Kind::Unstable.at(&listing.url, &cause));
+                objections.push(Kind::Unstable.at(&listing.url, &cause));
+            } else if self.owners.is_empty() {
+                continue;
+            } else if listing.has_shifted && listing.is_post {
+                let cause = "items were not found, but are not marked as gone, because the listing may have shifted while it was read";
+                objections.push(Kind::GoneUnconfirmed.at(&listing.url, cause));
+            } else if listing.repeated > 0 && has_more_repeats {
+                let cause = "items were not found, but are not marked as gone, because the listing may repeat other entries in their place";
+                objections.push(Kind::Unstable.at(&listing.url, cause));
             }
         }
-        if self.owners.is_empty() {
-            return None;
-        }
-
-        if let Some(listing) = listings.all.iter().find(|it| it.has_shifted && it.is_post) {
-            let cause = "items were not found, but are not marked as gone, because the listing may have shifted while it was read";
-            return Some(Kind::GoneUnconfirmed.at(&listing.url, cause));
-        }
-        let worst = listings.all.iter().max_by_key(|it| it.repeated).filter(|it| it.repeated > 0)?;
-        let cause = "items were not found, but are not marked as gone, because the listing may repeat other entries in their place";
-        (self.fleeting > 0 || listings.repeated() > usual_repeats)
-            .then(|| Kind::Unstable.at(&worst.url, cause))
+        objections
     }
 }

@@ -14,15 +14,18 @@ use dolomedes_rules::Profile;
 
 use crate::{
     contents::{Contents, Origin, short},
-    drift::Counts,
     listings::Listings,
     pass::{MAX_ENTRIES, Pass},
     reach::{Root, Roots},
+    sites::{SiteCensus, Sites},
     stock::Stock,
+    tally::{Tallies, Tally},
 };
 
 /// Longer than any chain of redirects that a crawl follows.
 const MAX_HOPS: usize = 32;
+/// What a site counts for against [`MAX_ENTRIES`].
+const SITE_ENTRIES: usize = 8;
 /// For so many visits, a new page that fails may be the new address of a missing item.
 pub(crate) const NEW_PAGE_VISITS: u32 = 3;
 
@@ -70,6 +73,8 @@ pub(crate) struct Page {
     pub id: Fingerprint,
     /// The position of its queue.
     pub shard: u8,
+    /// That of its site.
+    pub site: u32,
     /// `None` if it is not visited any more.
     pub root: Option<Root>,
     pub stored_reach: Reach,
@@ -98,10 +103,17 @@ pub(crate) struct Page {
 
 impl Page {
     /// A page that has no inventory yet.
-    pub(crate) fn unvisited(id: Fingerprint, shard: u8, root: Option<Root>, stored_reach: Reach) -> Self {
+    pub(crate) fn unvisited(
+        id: Fingerprint,
+        shard: u8,
+        site: u32,
+        root: Option<Root>,
+        stored_reach: Reach,
+    ) -> Self {
         Self {
             id,
             shard,
+            site,
             root,
             stored_reach,
             state: State::Unread(Obstacle::Failure),
@@ -135,25 +147,6 @@ pub(crate) struct Sighting {
     pub is_matched: bool,
 }
 
-/// Why the site may have items that no inventory has.
-#[derive(Default)]
-pub(crate) struct Doubts {
-    /// The URL of a listing's page that has failed.
-    pub listing: Option<String>,
-    /// That of a new page that has failed.
-    pub new_page: Option<String>,
-    /// A budget or another limit has ended a listing.
-    pub is_open: bool,
-    /// A page has not been visited under the current rules.
-    pub is_outdated: bool,
-}
-
-impl Doubts {
-    pub(crate) fn hide_pages(&self) -> bool {
-        self.listing.is_some() || self.is_open || self.is_outdated
-    }
-}
-
 /// A page of a listing that redirects.
 struct Diversion {
     page: u64,
@@ -180,22 +173,21 @@ pub struct Census {
     pub(crate) pages: Vec<Page>,
     pub(crate) sightings: Vec<Sighting>,
     pub(crate) unkeyed: Vec<u64>,
-    pub(crate) counts: BTreeMap<String, Counts>,
+    pub(crate) sites: Sites,
+    /// The sums of their tallies.
+    pub(crate) totals: Tallies,
     /// By rule, the pages that were requested for their item and have none, whether or not they ever had.
     pub(crate) empty_pages: BTreeMap<String, u64>,
-    pub(crate) doubts: Doubts,
     pub(crate) listings: Listings,
     /// The number of pages that were last read with other rules, and the URL of one.
     outdated: (u64, String),
-    /// Whether the seeds lead to any page that could be read.
-    pub(crate) has_live_seed: bool,
     /// The rules that have several items on some page, so that they may have none on another.
     pub(crate) plural_rules: BTreeSet<String>,
     pub(crate) shortfalls: Account,
     /// The time since the least recent visit of a listing's page, if that was before this pass.
     pub(crate) listing_age_ms: Option<u64>,
-    /// The items without a key of requests that no page makes any more.
-    pub(crate) stranded: u64,
+    /// The items without a key of requests that no page makes any more, and the URL of one.
+    pub(crate) stranded: (u64, String),
     /// By rule, the items without a key that this pass has found on pages that nothing leads to. In a cluster, an attempt
     /// that is lost leaves such pages behind if it has queued its requests.
     pub(crate) orphaned: BTreeMap<String, (u64, String)>,
@@ -213,7 +205,6 @@ pub struct Census {
     pub keeps_pages: bool,
     /// Whether the pass has ended, and no other has begun.
     pub has_ended: bool,
-    accepts_gone: bool,
     /// The rules that have matched a page under any version of the rule file, and whether they have found an item.
     matched: BTreeMap<String, bool>,
     /// Whether a page may have results that no inventory has.
@@ -233,7 +224,6 @@ impl Census {
         Self {
             keeps_pages: has_rows,
             has_ended,
-            accepts_gone: pass.accepts_gone,
             loss_round: pass.loss_round.unwrap_or(0),
             follows_only: pass.rules.rules.follow_only(),
             ..Self::default()
@@ -244,19 +234,19 @@ impl Census {
     pub fn add(&mut self, pass: &Pass<'_>, roots: &Roots, shard: usize, entry: PageEntry) -> bool {
         self.add_page(entry, roots, (shard as u8, &pass.shards[shard]), pass);
         let size = self.pages.len() + self.sightings.len() + self.unkeyed.len() + self.listings.size;
-        size + self.targets.len() + self.landings.len() <= MAX_ENTRIES
+        size + self.targets.len() + self.landings.len() + self.sites.all.len() * SITE_ENTRIES <= MAX_ENTRIES
     }
 
     /// Takes what the queue at position `shard` says after its pages were scanned. `has_ended`: the pass had ended before that.
     pub fn end_shard(&mut self, pass: &Pass<'_>, shard: usize, now: Surveyed, has_ended: bool) {
         let before = &pass.shards[shard];
         self.lost_workers.extend(now.lost_workers);
-        self.doubts.is_open |= before.is_starved || now.status.is_over_key_budget;
+        self.sites.common.is_open |= before.is_starved || now.status.is_over_key_budget;
 
         // If the next pass has begun during the scans, they show a mix of both.
         if has_ended && now.status.backlog.visits != before.backlog.visits {
             self.has_ended = false;
-            self.doubts.is_outdated |= pass.every_ms.is_none();
+            self.sites.common.is_outdated |= pass.every_ms.is_none();
             self.listing_age_ms = self.listing_age_ms.max(pass.every_ms);
         }
     }
@@ -272,11 +262,13 @@ impl Census {
         let id = short(entry.page);
         let root = roots.of(&entry);
         let is_reached = root.is_some_and(|root| root != Root::Known);
-        let mut page = Page::unvisited(entry.page, shard, root, entry.reach());
-        let Some(stock) = Stock::take(&mut entry) else {
+        let stock = Stock::take(&mut entry);
+        let site = self.sites.position(pass, stock.as_ref().map_or("", |stock| &stock.latest.url));
+        let mut page = Page::unvisited(entry.page, shard, site, root, entry.reach());
+        let Some(stock) = stock else {
             self.lacks_inventory |= !entry.is_dependent;
             // While the crawl goes on, some request is always waiting for its first visit.
-            self.doubts.is_outdated |= is_reached && (self.has_ended || !entry.is_dependent);
+            self.sites.common.is_outdated |= is_reached && (self.has_ended || !entry.is_dependent);
             return self.pages.extend((self.keeps_pages && root.is_some()).then_some(page));
         };
         if root.is_some() && (pass.is_retired)(&stock.latest.url) {
@@ -285,7 +277,12 @@ impl Census {
 
         let Stock { history, latest, .. } = &stock;
         page.state = State::of(&stock);
-        let is_refused = latest.is_refused && (history.streak > 1 || self.accepts_gone);
+        // A refusal costs nothing if the page gave nothing, as with the JSON copy of a withdrawn product.
+        let gave_nothing = stock.earlier.as_ref().is_some_and(|it| {
+            it.listing.is_none() && it.links.is_empty() && it.rules.iter().all(|rule| rule.items == 0)
+        });
+        let is_refused =
+            latest.is_refused && (history.streak > 1 || gave_nothing || self.site_of(&page).is_accepted);
         let has_only_failed = page.state.is_unread() && stock.earlier.is_none() && latest.rules.is_empty();
         // Shops send the visitors of a delisted product to a page that is still linked, such as the front page.
         let is_delisted = !stock.is_hidden() && latest.target.is_some_and(|target| roots.is_linked(target));
@@ -301,7 +298,16 @@ impl Census {
         page.has_items = latest.rules.iter().any(|rule| rule.items > 0);
         page.is_post = latest.is_post;
         page.streak = history.streak;
-        self.has_live_seed |= root == Some(Root::Seed) && page.state == State::Read;
+        let own = &mut self.sites.all[site as usize];
+        own.is_seeded |= latest.origin() == Origin::Seed || roots.is_seed(id);
+        own.has_live_seed |= root == Some(Root::Seed) && page.state == State::Read;
+        if is_reached {
+            own.doubts.is_outdated |= latest.rules_version != rules.id;
+            own.doubts.is_open |= latest.is_open;
+            if page.state == State::Unread(Obstacle::Failure) {
+                count_example(&mut own.failed, 1, &latest.url);
+            }
+        }
         page.is_listing = latest.listing.is_some();
         let has_entries =
             |name: &str| rules.profile(name).is_some_and(|it| it.has_each && !it.key.is_empty());
@@ -330,14 +336,11 @@ impl Census {
             }
         }
         if root.is_some() {
-            self.add_items(id, &stock, page.is_built, is_reached, rules);
+            self.add_items(&page, &stock, is_reached, rules);
         } else if page.is_built && !page.is_listing {
-            self.stranded +=
-                latest.rules.iter().filter(|rule| rule.keys.is_empty()).map(|rule| rule.items).sum::<u64>();
+            self.add_stranded(latest);
         }
         if is_reached {
-            self.doubts.is_outdated |= latest.rules_version != rules.id;
-            self.doubts.is_open |= latest.is_open;
             if page.is_listing
                 && status.backlog.since.is_none_or(|since| history.at < since || !self.has_ended)
             {
@@ -350,7 +353,7 @@ impl Census {
                 }
                 self.listings.add(id, &stock, (shard, status.round), self.follows_only);
             }
-            self.add_failures(id, stock);
+            self.add_failures(id, site, stock);
         }
         self.pages.extend(self.keeps_pages.then_some(page));
     }
@@ -358,12 +361,14 @@ impl Census {
     /// A page of a removed site counts as excluded, also if nothing requests it any more. It casts no doubt on the other sites.
     fn add_retired(&mut self, page: Page, stock: &Stock, pass: &Pass<'_>) {
         let last = stock.earlier.as_ref().filter(|_| stock.is_hidden()).unwrap_or(&stock.latest);
-        for rule in &last.rules {
-            if !pass.drops_excluded && last.rules_version == pass.rules.id {
-                self.counts.entry(rule.name.clone()).or_default().add(rule, &last.url);
-            } else if pass.drops_excluded && rule.keys.is_empty() {
-                self.stranded += rule.items;
-            }
+        let site = &mut self.sites.all[page.site as usize];
+        site.is_seeded = true;
+        site.has_live_seed = true;
+        site.is_dropped = pass.drops_excluded;
+        if pass.drops_excluded {
+            self.add_stranded(last);
+        } else {
+            self.count_items(page.site, last, last.rules_version == pass.rules.id);
         }
 
         let state = State::Unread(Obstacle::Exclusion);
@@ -376,7 +381,7 @@ impl Census {
     /// How a rule has had no result in the whole job, if that is certain. A function need not be called, and may only make requests.
     pub(crate) fn symptom(&self, rule: &Profile) -> Option<Symptom> {
         // A page that has failed is a shortfall already.
-        let has_failures = self.doubts.listing.is_some() || self.doubts.new_page.is_some();
+        let has_failures = self.sites.any.listing.is_some() || self.sites.any.new_page.is_some();
         if !self.has_ended || self.lacks_inventory || has_failures || rule.calls {
             return None;
         }
@@ -389,6 +394,14 @@ impl Census {
         }
     }
 
+    fn add_stranded(&mut self, contents: &Contents) {
+        for rule in
+            contents.rules.iter().filter(|rule| rule.items > 0 && rule.keys.is_empty() && !contents.lacks_ids)
+        {
+            count_example(&mut self.stranded, rule.items, &contents.url);
+        }
+    }
+
     fn add_orphan(&mut self, contents: &Contents) {
         self.has_orphans |= contents.leads_on;
         for rule in &contents.rules {
@@ -398,7 +411,26 @@ impl Census {
         }
     }
 
-    fn add_items(&mut self, page: u64, stock: &Stock, is_built: bool, is_reached: bool, rules: &RuleVersion) {
+    /// Changes the tally of a rule for a site, and that for the job.
+    pub(crate) fn tally(&mut self, site: u32, rule: &str, change: impl Fn(&mut Tally)) {
+        change(self.sites.all[site as usize].tallies.of(rule));
+        change(self.totals.of(rule));
+    }
+
+    /// `is_current`: the page's fields say something about the site under the current rules.
+    fn count_items(&mut self, site: u32, contents: &Contents, is_current: bool) {
+        for rule in &contents.rules {
+            self.tally(site, &rule.name, |tally| {
+                tally.unkeyed += if rule.keys.is_empty() { rule.items } else { 0 };
+                if is_current {
+                    tally.add(rule, &contents.url);
+                }
+            });
+        }
+    }
+
+    fn add_items(&mut self, own: &Page, stock: &Stock, is_reached: bool, rules: &RuleVersion) {
+        let (page, is_built) = (short(own.id), own.is_built);
         if self.keeps_pages {
             self.unkeyed.extend(&stock.latest.unkeyed);
         }
@@ -434,14 +466,12 @@ impl Census {
         for rule in &counted.rules {
             *self.matched.entry(rule.name.clone()).or_default() |= rule.items > 0 || rule.left_out > 0;
         }
-        if counted.rules_version == rules.id && (is_reached || !self.follows_only) {
-            for rule in &counted.rules {
-                self.counts.entry(rule.name.clone()).or_default().add(rule, &counted.url);
-            }
-        }
+        let is_current = counted.rules_version == rules.id && (is_reached || !self.follows_only);
+        self.count_items(own.site, counted, is_current);
     }
 
-    fn add_failures(&mut self, id: u64, Stock { history, latest, earlier }: Stock) {
+    fn add_failures(&mut self, id: u64, site: u32, Stock { history, latest, earlier }: Stock) {
+        let doubts = &mut self.sites.all[site as usize].doubts;
         let origin = latest.origin();
         let is_sudden = history.streak == 1
             && earlier.as_ref().is_some_and(|it| {
@@ -454,9 +484,9 @@ impl Census {
             (Coverage::Partial, listing) => {
                 if listing.is_some() || earlier.as_ref().map_or(latest.may_list, |it| it.listing.is_some()) {
                     self.landings.insert(id, (listing.unwrap_or_default(), Landing::Substitute));
-                    self.doubts.listing = Some(latest.url);
+                    doubts.listing = Some(latest.url.into());
                 } else if earlier.is_none() && history.streak <= NEW_PAGE_VISITS {
-                    self.doubts.new_page = Some(latest.url);
+                    doubts.new_page = Some(latest.url.into());
                 }
             }
             // The site still leads to it, and its 404 says nothing about the pages behind it.
@@ -464,7 +494,7 @@ impl Census {
                 if origin != Origin::Numbered
                     && (is_sudden || origin == Origin::NextPage && history.streak == 1) =>
             {
-                self.doubts.listing = Some(latest.url);
+                doubts.listing = Some(latest.url.into());
             }
             (Coverage::Diverted, Some(rule)) if origin != Origin::Redirect => {
                 self.diversions.push(Diversion {
@@ -492,7 +522,7 @@ impl Census {
     }
 
     /// Call it after the last page.
-    pub(crate) fn finish(&mut self) {
+    pub(crate) fn finish(&mut self, pass: &Pass<'_>) {
         self.pages.sort_unstable_by_key(|page| short(page.id));
         self.sightings.sort_unstable();
         self.unkeyed.sort_unstable();
@@ -506,18 +536,19 @@ impl Census {
             for _ in 0..=MAX_HOPS {
                 page = self.targets.get(&page).copied().unwrap_or(page);
             }
+            let is_open = self.sites.common.is_open || self.sites.at(pass, &url).doubts.is_open;
             match self.landings.get(&page).filter(|(own, _)| *own == rule) {
                 Some((_, Landing::Substitute)) => continue,
                 // Past its end, a listing may redirect to its first or last page. That has to last.
                 Some((_, Landing::Sibling)) if !is_sudden => continue,
                 Some((_, Landing::Empty)) if is_numbered && !is_sudden => continue,
-                None | Some((_, Landing::Empty)) if self.has_ended && !self.doubts.is_open => {
+                None | Some((_, Landing::Empty)) if self.has_ended && !is_open => {
                     let cause = format!("a page of the listing of rule `{rule}` redirects elsewhere");
                     self.shortfalls.add(1, Kind::Listing.at(&url, &cause));
                 }
                 _ => {}
             }
-            self.doubts.listing = Some(url);
+            self.doubt_listing(pass, &url);
         }
         for (rule, url) in std::mem::take(&mut self.repeated) {
             let Some(url) = url else { continue };
@@ -525,9 +556,10 @@ impl Census {
                 "the second page of rule `{rule}` repeats the first, so the site may ignore the page number"
             );
             self.shortfalls.add(1, Kind::Pagination.at(&url, &cause));
-            self.doubts.listing = Some(url);
+            self.doubt_listing(pass, &url);
         }
 
+        self.sites.spread();
         for at in 0..self.pages.len() {
             if self.is_abandoned(&self.pages[at]) {
                 self.pages[at].state = State::NotFound;
@@ -535,15 +567,27 @@ impl Census {
         }
     }
 
+    /// Notes that the listing with this page was not read to its end. Call it before [`Self::finish`] spreads the doubts.
+    pub(crate) fn doubt_listing(&mut self, pass: &Pass<'_>, url: &str) {
+        self.sites.at(pass, url).doubts.listing = Some(url.into());
+    }
+
+    pub(crate) fn site_of(&self, page: &Page) -> &SiteCensus {
+        &self.sites.all[page.site as usize]
+    }
+
     /// Whether a page is dead, and a working site no longer links to it.
     fn is_abandoned(&self, page: &Page) -> bool {
-        page.is_dead && self.has_live_seed && self.reach(page) == Some(Reach::Unlinked)
+        page.is_dead && self.site_of(page).has_live_seed && self.reach(page) == Some(Reach::Unlinked)
     }
 
     /// The rounds that may leave a page out: 1, 3, 7 and 15, and then all. A link to it ends that.
     pub(crate) fn rests(&self, page: &Page) -> u32 {
         // The entries of a replaced list no longer count, and a cursor in its URLs would leave more such pages in each round.
-        if page.has_only_entries && self.has_live_seed && self.reach(page) == Some(Reach::Unlinked) {
+        if page.has_only_entries
+            && self.site_of(page).has_live_seed
+            && self.reach(page) == Some(Reach::Unlinked)
+        {
             return u32::MAX;
         }
         match page.streak {
@@ -559,7 +603,8 @@ impl Census {
 
     /// `None` if the page is not visited any more.
     pub(crate) fn reach(&self, page: &Page) -> Option<Reach> {
-        let is_sure = self.has_ended && !self.doubts.hide_pages() || page.stored_reach == Reach::Unlinked;
+        let is_sure =
+            self.has_ended && !self.site_of(page).doubts.hide_pages() || page.stored_reach == Reach::Unlinked;
         match page.root? {
             Root::Seed => Some(Reach::Linked),
             Root::Known if self.follows_only && is_sure => (!page.is_built).then_some(Reach::Unlinked),
@@ -567,7 +612,7 @@ impl Census {
                 if page.is_dead
                     && is_sure
                     && !page.is_built
-                    && (self.has_live_seed || page.stored_reach == Reach::Unlinked) =>
+                    && (self.site_of(page).has_live_seed || page.stored_reach == Reach::Unlinked) =>
             {
                 Some(Reach::Unlinked)
             }

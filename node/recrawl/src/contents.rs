@@ -140,4 +140,7 @@ pub struct RuleContents {
     /// The names for `filled`, if the rule does not declare its fields.
     #[prost(string, repeated, tag = "9")]
     pub names: Vec<String>,
+    /// Absent from the inventories of earlier releases.
+    #[prost(message, optional, tag = "10")]
+    pub sample: Option<dolomedes_items::Sample>,
 }

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use dolomedes_results::{Observation, Record};
 
-use crate::drift::is_collapse;
+use crate::checks::is_collapse;
 
 /// A body that has replaced so many different ones is a notice.
 const MIN_REPLACED: usize = 3;

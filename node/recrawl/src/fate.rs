@@ -24,7 +24,9 @@ pub(crate) fn decide<'c>(
 ) -> Fate<'c> {
     let row = &entry.row;
     let Some(digest) = &row.digest else { return of_tombstone(pass, row) };
-    let item = Item::new(census, entry, label.and_then(|label| pass.rules.profile(&label.rule)));
+    // A key that is newer than the review may be from a site that the census lacks.
+    let Some(site) = census.sites.get(&row.url) else { return UNTOUCHED };
+    let item = Item::new(census, site, entry, label.and_then(|label| pass.rules.profile(&label.rule)));
 
     // The census may be older than the item's last claim.
     let is_uncommitted = item.claim().is_some_and(|(attempt, page)| attempt.after >= page.ended_at);
@@ -32,7 +34,7 @@ pub(crate) fn decide<'c>(
         return UNTOUCHED;
     }
     if let Some(label) = label.filter(|label| label.missed_in.is_some()) {
-        return of_unkeyed(pass, &item, label);
+        return of_unkeyed(&item, label);
     }
     if let Some(present) = item.on_some_page(digest) {
         return present;
@@ -47,7 +49,7 @@ pub(crate) fn decide<'c>(
 }
 
 /// An item without a key has a row only because a visit of its page has missed it.
-fn of_unkeyed<'c>(pass: &Pass<'_>, item: &Item<'c, '_>, label: &Label) -> Fate<'c> {
+fn of_unkeyed<'c>(item: &Item<'c, '_>, label: &Label) -> Fate<'c> {
     let census = item.census;
     let was_retried =
         item.claim().is_some_and(|(it, page)| it != page.attempt && it.is_same_visit(&page.attempt));
@@ -68,12 +70,17 @@ fn of_unkeyed<'c>(pass: &Pass<'_>, item: &Item<'c, '_>, label: &Label) -> Fate<'
         Some(State::Unread(_)) if item.claim().is_none_or(|(it, page)| it != page.attempt) => {
             Fate::Settled(None)
         }
-        Some(State::NotFound) if !census.has_live_seed && !pass.accepts_gone => Fate::Held(Hold::StillLinked),
+        Some(State::NotFound) if !item.site.has_live_seed && !item.site.is_accepted => {
+            Fate::Held(Hold::StillLinked)
+        }
         Some(State::NotFound | State::Read) if is_vouched_for => Fate::Vanished,
         _ if !census.has_chains && state != Some(State::NotFound) => Fate::Vanished,
-        _ => {
-            census.doubts.listing.as_deref().map_or(Fate::Vanished, |url| Fate::Held(Hold::Unconfirmed(url)))
-        }
+        _ => item
+            .site
+            .doubts
+            .listing
+            .as_deref()
+            .map_or(Fate::Vanished, |url| Fate::Held(Hold::Unconfirmed(url))),
     }
 }
 

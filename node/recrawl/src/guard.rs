@@ -1,5 +1,5 @@
-//! The deletion guard: one function for each reason why an item that no page shows may stay. Two further rows of the manual's table
-//! concern many items at once: `Absences::objection` and `Counts::collapsed_from`.
+//! The deletion guard: one function for each reason why an item that no page shows may stay. What concerns many items at once is
+//! left to `Absences::objections` and to the audit.
 
 use crate::{
     census::{NEW_PAGE_VISITS, Obstacle, State},
@@ -29,19 +29,19 @@ pub(crate) fn of_missing<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Fate<'c> {
 }
 
 /// The item's own page is still linked but lacks it, as an error page with status 200 would.
-fn if_page_is_blank<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
-    if pass.accepts_gone || item.is_entry || item.is_unlisted() || item.best().is_some() {
+fn if_page_is_blank<'c>(_: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
+    if item.site.is_accepted || item.is_entry || item.is_unlisted() || item.best().is_some() {
         return None;
     }
     (item.page()?.is_blank && !item.rule?.key.is_empty()).then_some(Fate::Held(Hold::Blank))
 }
 
 /// robots.txt has begun to disallow the item's page.
-fn if_page_is_disallowed<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
+fn if_page_is_disallowed<'c>(_: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
     if item.page()?.state != State::Unread(Obstacle::Robots) {
         return None;
     }
-    Some(if pass.accepts_gone { Fate::Vanished } else { Fate::Held(Hold::Disallowed) })
+    Some(if item.site.is_accepted { Fate::Vanished } else { Fate::Held(Hold::Disallowed) })
 }
 
 /// The user has excluded the item's page.
@@ -78,10 +78,10 @@ fn if_readings_differ<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'
 /// The item's own page answers 404. While the site may still link to it, that has to last.
 fn if_page_is_not_found<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
     let page = item.page().filter(|page| page.state == State::NotFound && !item.is_entry)?;
-    if pass.accepts_gone {
+    if item.site.is_accepted {
         return Some(Fate::Vanished);
     }
-    if !item.census.has_live_seed {
+    if !item.site.has_live_seed {
         return Some(Fate::Held(Hold::StillLinked));
     }
 
@@ -93,18 +93,12 @@ fn if_page_is_not_found<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate
     if page.root == Some(Root::Seed) {
         return Some(Fate::Held(Hold::StillLinked));
     }
-    Some(
-        item.census
-            .doubts
-            .listing
-            .as_deref()
-            .map_or(Fate::Vanished, |url| Fate::Held(Hold::Unconfirmed(url))),
-    )
+    Some(item.site.doubts.listing.as_deref().map_or(Fate::Vanished, |url| Fate::Held(Hold::Unconfirmed(url))))
 }
 
 /// The item may have moved to a page that has failed, or that was not visited.
 fn if_listing_is_unread<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
-    let doubts = &item.census.doubts;
+    let doubts = &item.site.doubts;
     if let Some(url) = &doubts.listing {
         return Some(Fate::Held(Hold::Unconfirmed(url)));
     }
@@ -129,6 +123,6 @@ fn if_listing_is_not_due<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fat
 }
 
 /// The whole site may be down.
-fn if_no_seed_works<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
-    (!item.census.has_live_seed && !pass.accepts_gone).then_some(Fate::Held(Hold::StillLinked))
+fn if_no_seed_works<'c>(_: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
+    (!item.site.has_live_seed && !item.site.is_accepted).then_some(Fate::Held(Hold::StillLinked))
 }

@@ -10,6 +10,7 @@ use dolomedes_rules::Profile;
 use crate::{
     census::{Census, Page, Sighting},
     contents::{checksum, short},
+    sites::SiteCensus,
 };
 
 /// The item stays as it is.
@@ -54,6 +55,7 @@ pub(crate) enum Hold<'a> {
 /// An item in the output, and the page that last had it.
 pub(crate) struct Item<'c, 'e> {
     pub census: &'c Census,
+    pub site: &'c SiteCensus,
     pub entry: &'e KeyEntry,
     pub rule: Option<&'e Profile>,
     pub owner: Option<&'c Page>,
@@ -64,11 +66,16 @@ pub(crate) struct Item<'c, 'e> {
 }
 
 impl<'c, 'e> Item<'c, 'e> {
-    pub(crate) fn new(census: &'c Census, entry: &'e KeyEntry, rule: Option<&'e Profile>) -> Self {
+    pub(crate) fn new(
+        census: &'c Census,
+        site: &'c SiteCensus,
+        entry: &'e KeyEntry,
+        rule: Option<&'e Profile>,
+    ) -> Self {
         let owner = census.page(short(entry.row.owner));
         let is_entry = rule.is_some_and(|rule| rule.has_each) && owner.is_none_or(|page| page.is_listing);
         let rank = owner.and_then(|page| census.rank(page, is_entry));
-        Self { census, entry, rule, owner, is_entry, rank }
+        Self { census, site, entry, rule, owner, is_entry, rank }
     }
 
     /// The owner, if it still counts.

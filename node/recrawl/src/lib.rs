@@ -1,11 +1,13 @@
-//! Decides from what a pass over a site has seen which items are gone, which are held back and why, and which pages to read again.
+//! Decides from what a pass over a site has seen which items are gone, which pages to read again, and which sites are published.
 //! Every file is a core; `crawl::reconcile` does the I/O. docs/recrawl.md describes the rules.
 
 mod absences;
+mod audit;
+mod baseline;
 mod census;
+mod checks;
 pub mod contents;
 pub mod copy;
-mod drift;
 mod fate;
 mod guard;
 mod item;
@@ -13,16 +15,20 @@ mod listings;
 mod pass;
 mod reach;
 mod review;
+mod sites;
 mod stock;
+mod tally;
 #[cfg(test)]
 mod tests;
 mod walk;
 
 pub use self::{
+    audit::Audit,
+    baseline::Baseline,
     census::Census,
-    drift::{Baseline, RuleRound},
     pass::{MAX_ENTRIES, Pass},
     reach::Roots,
     review::{Message, Review},
+    tally::RuleRound,
     walk::Walk,
 };

@@ -5,6 +5,7 @@ use dolomedes_machine::command::{
     item_keys::{KeyRow, Label},
     reconcile::Status,
 };
+use dolomedes_results::publication::Publication;
 
 /// The pages and items in memory, at up to 100 bytes each.
 pub const MAX_ENTRIES: usize = 40_000_000;
@@ -19,6 +20,12 @@ pub struct Pass<'a> {
     pub shards: &'a [Status],
     /// The shortest interval of `--every`.
     pub every_ms: Option<u64>,
+    /// Its longest.
+    pub longest_ms: Option<u64>,
+    /// The wall clock, in Unix milliseconds.
+    pub now_ms: u64,
+    /// The last one.
+    pub publication: &'a Publication,
     /// `--accept-gone`.
     pub accepts_gone: bool,
     /// `--drop-excluded`.

@@ -1,6 +1,6 @@
 //! Finds the pages that the seeds lead to, from scans in any order and with a bounded number of links in memory.
 
-use std::collections::{HashMap, hash_map::Entry};
+use std::collections::{HashMap, HashSet, hash_map::Entry};
 
 use dolomedes_machine::command::reconcile::PageEntry;
 
@@ -26,6 +26,7 @@ pub(crate) enum Root {
 
 /// The root of each page. Scan all pages with [`Self::add`], and again for as long as [`Self::needs_scan`] says so.
 pub struct Roots {
+    seeds: HashSet<u64>,
     reached: Reached,
     has_keys: bool,
     is_first_scan: bool,
@@ -37,8 +38,9 @@ impl Roots {
     /// `seeds` are the ids of this run's seeds and of the requests of `start`.
     pub fn new(pass: &Pass<'_>, seeds: Vec<u64>) -> Self {
         let mut reached = Reached::new(MAX_LINKS);
-        reached.add(seeds, Root::Seed);
+        reached.add(seeds.clone(), Root::Seed);
         Self {
+            seeds: seeds.into_iter().collect(),
             reached,
             has_keys: pass.rules.has_keys(),
             is_first_scan: true,
@@ -79,6 +81,10 @@ impl Roots {
         }
         self.reached.waiting = HashMap::new();
         false
+    }
+
+    pub(crate) fn is_seed(&self, page: u64) -> bool {
+        self.seeds.contains(&page)
     }
 
     /// Whether this run's seeds lead to the page.

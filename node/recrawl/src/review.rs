@@ -3,24 +3,26 @@
 //!
 //! Reconciliation sets dead URLs aside, because only it knows that no page links to them.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use dolomedes_machine::command::{
     inventory::Reach,
     item_keys::{Edit, KeyRow, Label},
     reconcile::{KeyEntry, PageEdit},
-    shortfalls::Account,
+    shortfalls::{Account, Shortfall},
 };
-use dolomedes_results::fault::shortfall::Kind;
+use dolomedes_results::{fault::shortfall::Kind, publication::site_of};
 
 use crate::{
     absences::Absences,
-    census::{Census, count_example},
+    audit::Audit,
+    baseline::Baseline,
+    census::{Census, Obstacle, State, count_example},
     contents::short,
-    drift::{Baseline, RuleRound},
     fate,
     item::{Fate, Hold, best, is_unwritten},
     pass::Pass,
+    tally::RuleRound,
 };
 
 /// How often in a row a page is visited again for its items.
@@ -41,12 +43,12 @@ pub struct Review<'a> {
     absences: Absences,
     /// The pages to visit again.
     repeats: HashSet<u64>,
-    /// The rules whose missing items all stay.
-    held: BTreeSet<String>,
-    /// Held items by reason: their number and an example. The blank pages are by rule.
-    blank_pages: BTreeMap<String, (u64, String)>,
+    audit: Audit,
+    /// By site, one thing that its result lacks.
+    remarks: BTreeMap<u32, Shortfall>,
+    /// Held items by reason: their number and an example. The blank pages are by site and rule.
+    blank_pages: BTreeMap<(u32, String), (u64, String)>,
     unconfirmed: (u64, String),
-    excluded: (u64, String),
     /// The items that stay, but whose lines may be lost.
     unwritten: (u64, String),
     out_of_sight: u64,
@@ -59,21 +61,21 @@ pub struct Review<'a> {
 impl<'a> Review<'a> {
     /// `obstacle` is that of the round's [walk](crate::Walk).
     pub fn new(pass: &'a Pass<'a>, mut census: Census, obstacle: Option<String>) -> Self {
-        census.finish();
         if let Some(url) = obstacle {
             let cause = "a page that leads to others has failed, and they were not read, because they may need its cookies";
             census.shortfalls.add(1, Kind::Listing.at(&url, cause));
-            census.doubts.listing = Some(url);
+            census.doubt_listing(pass, &url);
         }
+        census.finish(pass);
         Self {
             pass,
             census,
             absences: Absences::default(),
             repeats: HashSet::new(),
-            held: BTreeSet::new(),
+            audit: Audit::skipped(),
+            remarks: BTreeMap::new(),
             blank_pages: BTreeMap::new(),
             unconfirmed: Default::default(),
-            excluded: Default::default(),
             unwritten: Default::default(),
             out_of_sight: 0,
             has_gone: false,
@@ -89,14 +91,21 @@ impl<'a> Review<'a> {
         let mut wanted =
             (!is_unkeyed && is_unwritten(&self.census, &entry.row)).then_some(Edit::Rewrite(entry.row.owner));
 
+        // The row of an item that is gone needs no site.
+        let url = &entry.row.url;
+        let site = if entry.row.digest.is_some() { self.census.sites.position(self.pass, url) } else { 0 };
         let fate = fate::decide(self.pass, &self.census, entry, label.as_ref());
         let is_present = matches!(
             fate,
             Fate::Present { .. }
                 | Fate::Held(Hold::Fleeting | Hold::Diverted | Hold::Disallowed | Hold::Excluded)
         );
-        let has_vanished = matches!(fate, Fate::Vanished | Fate::Held(Hold::Blank | Hold::StillLinked));
-        let url = &entry.row.url;
+        let is_unconfirmed = matches!(fate, Fate::Held(Hold::Blank | Hold::StillLinked));
+        let has_vanished = is_unconfirmed || matches!(fate, Fate::Vanished);
+        let is_kept = matches!(fate, Fate::Held(_)) && !is_present && !has_vanished;
+        let owner = self.census.page(short(entry.row.owner));
+        let is_dropped = owner.is_some_and(|page| page.state == State::Unread(Obstacle::Exclusion));
+        let mut shortfall = None;
         // `Edit::Rewrite` leaves an empty digest.
         let lacks_line = wanted.is_some() || (!is_unkeyed && entry.row.digest.as_deref() == Some(&[]));
         if lacks_line && matches!(fate, Fate::Present { repeat: None, .. } | Fate::Held(_)) {
@@ -114,43 +123,65 @@ impl<'a> Review<'a> {
                 self.absences.owners.insert(short(entry.row.owner));
             }
             Fate::Held(Hold::Awaited) => wanted = wanted.or(Some(Edit::Missing(()))),
-            Fate::Held(Hold::Unconfirmed(page)) => count_example(&mut self.unconfirmed, 1, page),
-            Fate::Held(Hold::Excluded) => count_example(&mut self.excluded, 1, url),
+            Fate::Held(Hold::Unconfirmed(page)) => {
+                count_example(&mut self.unconfirmed, 1, page);
+                let cause = "missing items are kept, because they may be on a page that was not read";
+                self.remarks.entry(site).or_insert_with(|| Kind::GoneUnconfirmed.at(page, cause));
+            }
+            Fate::Held(Hold::Excluded) => {
+                let cause =
+                    "an item keeps its old values, because --exclude covers its page or its site was removed";
+                shortfall = Some(Kind::Excluded.at(url, cause));
+            }
             Fate::Held(Hold::OutOfSight) => self.out_of_sight += 1,
             Fate::Held(Hold::Fleeting) => self.absences.fleeting += 1,
             Fate::Held(Hold::Blank) => {
                 let rule = label.as_ref().map_or_default(|label| label.rule.clone());
-                count_example(self.blank_pages.entry(rule).or_default(), 1, url);
+                count_example(self.blank_pages.entry((site, rule)).or_default(), 1, url);
             }
             Fate::Held(Hold::StillLinked) => {
                 self.absences.owners.insert(short(entry.row.owner));
                 let cause = "an item's page is not found, but the item is kept, because that page is still linked or no seed works";
-                self.census.shortfalls.add(1, Kind::GoneUnconfirmed.at(url, cause));
+                shortfall = Some(Kind::GoneUnconfirmed.at(url, cause));
             }
             Fate::Held(Hold::Diverted) => {
                 let cause = "an item's page redirects for the time being, so the item is kept until the next round confirms that";
-                self.census.shortfalls.add(1, Kind::GoneUnconfirmed.at(url, cause));
+                shortfall = Some(Kind::GoneUnconfirmed.at(url, cause));
             }
             Fate::Held(Hold::Disallowed) => {
-                self.absences.has_disallowed = true;
+                self.absences.disallowed.entry(site).or_insert_with(|| url.clone());
                 let cause = "robots.txt now disallows the page of an item, which keeps its old values";
-                self.census.shortfalls.add(1, Kind::Disallowed.at(url, cause));
+                shortfall = Some(Kind::Disallowed.at(url, cause));
             }
+        }
+
+        if let Some(shortfall) = shortfall {
+            self.report(site, 1, shortfall);
         }
 
         let found = self.census.find(short(entry.key));
         for sighting in &mut self.census.sightings[found] {
             sighting.is_matched |= is_present;
         }
-        if let Some(label) = label {
-            let counts = self.census.counts.entry(label.rule).or_default();
-            counts.keys += u64::from(is_present);
-            if has_vanished {
-                counts.vanished += 1;
-                counts.vanished_at.clone_from(url);
-            }
+        if let Some(label) = label.filter(|_| is_present || is_kept || has_vanished) {
+            self.census.tally(site, &label.rule, |tally| {
+                tally.keys += u64::from(is_present && !is_unkeyed);
+                tally.kept += u64::from(is_kept);
+                tally.unconfirmed += u64::from(is_unconfirmed);
+                if has_vanished && is_dropped {
+                    tally.dropped += 1;
+                } else if has_vanished {
+                    count_example(&mut tally.vanished, 1, url);
+                }
+            });
         }
         wanted
+    }
+
+    /// Adds a shortfall that belongs to one site.
+    fn report(&mut self, site: u32, count: u64, shortfall: Shortfall) {
+        self.remarks.entry(site).or_insert_with(|| shortfall.clone());
+        self.census.shortfalls.add(count, shortfall);
     }
 
     /// Call it after the last key. `has_time`: no schedule keeps pages from being read a second time.
@@ -163,7 +194,7 @@ impl<'a> Review<'a> {
                 self.repeats.insert(sighting.page);
             }
         }
-        if census.has_ended && has_time && !census.doubts.is_open {
+        if census.has_ended && has_time && !census.sites.any.is_open {
             self.repeats.extend(self.absences.pages_to_read_again(census, self.pass.has_peers));
         }
 
@@ -177,17 +208,11 @@ impl<'a> Review<'a> {
             let cause = "an item may be missing or outdated, because records were lost, and its page has not given it since";
             census.shortfalls.add(*count, Kind::ItemsLost.at(url, cause));
         }
-        if self.out_of_sight > 0 && census.doubts.is_open {
+        if self.out_of_sight > 0 && census.sites.any.is_open {
             self.messages.push(Message::Notice(format!(
                 "{} items were not found, but are not marked as gone, because a budget, `max`, the depth, the scope or a skipped action ends a listing early",
                 self.out_of_sight
             )));
-        }
-        if let (count @ 1.., url) = &self.excluded {
-            let text = format!(
-                "{count} items keep their old values, because --exclude covers their pages or their site was removed, such as {url}; a run with --drop-excluded removes them"
-            );
-            self.messages.push(Message::Warning("items", text));
         }
     }
 
@@ -208,7 +233,9 @@ impl<'a> Review<'a> {
             let reach =
                 if repeat && page.is_dead && reach == Reach::Unlinked { page.stored_reach } else { reach };
             let rests = if repeat { 0 } else { census.rests(page) };
-            if repeat || reach != page.stored_reach || rests > 0 && (page.is_fresh || self.pass.accepts_gone)
+            if repeat
+                || reach != page.stored_reach
+                || rests > 0 && (page.is_fresh || census.site_of(page).is_accepted)
             {
                 edits[usize::from(page.shard)].push(PageEdit {
                     page: page.id,
@@ -228,11 +255,15 @@ impl<'a> Review<'a> {
         edits
     }
 
-    /// Compares the round with the last sound one, which it may replace.
+    /// Audits each site. `baseline` is changed for the next reconciliation.
     pub fn conclude(&mut self, baseline: &mut Baseline) {
         baseline.loss_round = self.pass.loss_round.unwrap_or(baseline.loss_round);
-        self.check_rules(baseline);
         self.check_listings(baseline);
+        self.audit = Audit::of(self.pass, &mut self.census, baseline);
+        self.check_empty_pages();
+        for (site, remark) in std::mem::take(&mut self.remarks) {
+            self.audit.remark(&self.census.sites.all[site as usize].name, remark);
+        }
         self.warn_of_rules_without_results();
         self.check_orphans();
     }
@@ -240,8 +271,11 @@ impl<'a> Review<'a> {
     /// The label of an item that gets a `gone` line.
     pub fn gone(&self, entry: &KeyEntry) -> Option<Label> {
         let label = self.pass.label(&entry.row)?;
+        let site = self.census.sites.get(&entry.row.url);
+        let is_believed =
+            site.is_some_and(|site| !site.doubts.is_unreliable && !self.audit.holds(&site.name));
         match fate::decide(self.pass, &self.census, entry, Some(&label)) {
-            Fate::Vanished if !self.held.contains(&label.rule) => Some(label),
+            Fate::Vanished if is_believed => Some(label),
             Fate::Gone => Some(label),
             _ => None,
         }
@@ -251,37 +285,37 @@ impl<'a> Review<'a> {
     pub fn counts(&self) -> BTreeMap<String, RuleRound> {
         let mut rules = BTreeMap::new();
         for rule in &self.pass.rules.profiles {
-            if let Some(counts) =
-                self.census.counts.get(&rule.name).and_then(|counts| counts.for_history(rule))
-            {
+            let tally = self.census.totals.get(&rule.name).cloned().unwrap_or_default();
+            if let Some(counts) = tally.for_history(rule) {
                 rules.insert(rule.name.clone(), counts);
             }
         }
         rules
     }
 
-    /// What the result lacks.
-    pub fn into_shortfalls(self) -> Account {
-        self.census.shortfalls
+    /// The verdicts on the sites, and what the result lacks.
+    pub fn into_result(self) -> (Audit, Account) {
+        (self.audit, self.census.shortfalls)
     }
 
-    /// Holds back all deletions if a missing item may be on a page that was not seen.
+    /// Holds back the deletions of a site if a missing item may be on a page that was not seen.
     fn check_listings(&mut self, baseline: &mut Baseline) {
-        let census = &mut self.census;
-        let repeated = census.listings.repeated();
+        let repeated = self.census.listings.repeated();
         let usual_repeats = baseline.repeated.get_or_insert(repeated);
-        let mut is_reliable = !self.absences.has_disallowed;
-        if !self.pass.accepts_gone
-            && census.has_ended
-            && let Some(shortfall) = self.absences.objection(&census.listings, *usual_repeats)
-        {
-            census.shortfalls.add(1, shortfall);
-            is_reliable = false;
+        let mut distrusted = Vec::from_iter(std::mem::take(&mut self.absences.disallowed).into_values());
+        if self.census.has_ended {
+            for objection in self.absences.objections(&self.census.listings, *usual_repeats) {
+                let site = self.census.sites.position(self.pass, &objection.url);
+                if !self.census.sites.all[site as usize].is_accepted {
+                    distrusted.push(objection.url.clone());
+                    self.report(site, 1, objection);
+                }
+            }
         }
 
-        if !is_reliable {
-            self.held.extend(census.counts.keys().cloned());
-        } else if !census.doubts.hide_pages() && !census.listings.all.is_empty() {
+        let census = &mut self.census;
+        census.sites.distrust(distrusted.iter().map(String::as_str));
+        if distrusted.is_empty() && !census.sites.any.hide_pages() && !census.listings.all.is_empty() {
             // Pinned entries are repeated in every round, unlike those of one unstable night.
             let lasting = repeated.min(std::mem::replace(&mut baseline.last_repeated, repeated));
             *usual_repeats =
@@ -289,52 +323,32 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Looks for drift, and holds back the `gone` lines of rules that have collapsed.
-    fn check_rules(&mut self, baseline: &mut Baseline) {
-        let census = &mut self.census;
-        let accepts = self.pass.accepts_gone;
-        let has_all_pages = !census.doubts.hide_pages() && (census.has_ended || self.pass.head.round > 2);
-        for rule in &self.pass.rules.profiles {
-            census.counts.entry(rule.name.clone()).or_default();
+    /// Reports the pages that should have an item and have none, unless the audit has held their site for that.
+    fn check_empty_pages(&mut self) {
+        let mut empty_pages = std::mem::take(&mut self.census.empty_pages);
+        for ((site, rule), (count, url)) in std::mem::take(&mut self.blank_pages) {
+            empty_pages.remove(&rule);
+            if !self.audit.holds(site_of(&url)) {
+                let cause = format!(
+                    "a page that is still linked has lost its item of rule `{rule}`, which is kept, because that may be an error page (`expect.page` tells them apart)"
+                );
+                self.report(site, count, Kind::GoneUnconfirmed.at(&url, &cause));
+            }
         }
-        baseline.rules.retain(|name, _| census.counts.contains_key(name));
 
-        for (name, counts) in &census.counts {
-            let rule = self.pass.rules.profile(name).cloned().unwrap_or_default();
-            let before = baseline.rules.entry(name.clone()).or_default();
-            if let Some(had) = counts.collapsed_from(&rule, before).filter(|_| !accepts) {
-                let cause = format!(
-                    "{} of the {had} items of rule `{name}` have vanished, but they are kept, because an outage or a redesign is more likely",
-                    counts.vanished
-                );
-                census.shortfalls.add(1, Kind::GoneHeld.at(&counts.vanished_at, &cause));
-                self.held.insert(name.clone());
-            } else if let Some((count, url)) = self.blank_pages.get(name) {
-                let cause = format!(
-                    "a page that is still linked has lost its item of rule `{name}`, which is kept, because that may be an error page (`expect.page` tells them apart)"
-                );
-                census.shortfalls.add(*count, Kind::GoneUnconfirmed.at(url, &cause));
-            } else if let Some(count) =
-                census.empty_pages.get(name).filter(|_| !census.plural_rules.contains(name))
-            {
-                let text = format!(
-                    "{count} pages that were requested for rule `{name}` have no item; they may be error pages, which `expect.page` tells apart"
-                );
-                self.messages.push(Message::Warning("items", text));
-            }
-            // A failure that has taken all items is a shortfall already.
-            let has_failed = census.doubts.new_page.is_some() && counts.is_empty();
-            if has_all_pages && !has_failed && counts.expects_items(&rule, before) {
-                counts.check_items(&rule, before, self.held.contains(name), accepts, &mut census.shortfalls);
-            }
-            counts.check_fields(&rule, before, accepts, &mut census.shortfalls);
-        }
-        if census.stranded > 0 && has_all_pages {
+        let census = &self.census;
+        for (name, count) in empty_pages.iter().filter(|(name, _)| !census.plural_rules.contains(*name)) {
             let text = format!(
-                "{} items of requests that no page makes any more are not marked `gone`; give their rule a `key`",
-                census.stranded
+                "{count} pages that were requested for rule `{name}` have no item; they may be error pages, which `expect.page` tells apart"
             );
-            self.messages.push(Message::Warning("recrawls", text));
+            self.messages.push(Message::Warning("items", text));
+        }
+        let has_all_pages = !census.sites.any.hide_pages() && (census.has_ended || self.pass.head.round > 2);
+        if census.stranded.0 > 0 && has_all_pages {
+            let (count, url) = census.stranded.clone();
+            let cause =
+                "an item without a key stays in the table, although no page makes its request any more";
+            self.census.shortfalls.add(count, Kind::Stranded.at(&url, cause));
         }
     }
 
@@ -356,7 +370,7 @@ impl<'a> Review<'a> {
             return;
         }
         // A listing that has failed may not have recorded its links.
-        if census.doubts.listing.is_some() {
+        if census.sites.any.listing.is_some() {
             return;
         }
         for (name, (count, url)) in &census.orphaned {
@@ -367,7 +381,7 @@ impl<'a> Review<'a> {
         }
         // The pages behind plain links are fetched once for each URL, so they are duplicates only on some sites.
         for rule in &self.pass.rules.profiles {
-            let has_items = census.counts.get(&rule.name).is_some_and(|counts| !counts.is_empty());
+            let has_items = census.totals.get(&rule.name).is_some_and(|tally| tally.items > 0);
             if census.has_orphans
                 && has_items
                 && rule.key.is_empty()

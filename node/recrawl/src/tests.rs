@@ -12,14 +12,14 @@ use self::Outcome::{Gone, Held, Present, Settled};
 use crate::{
     absences::Absences,
     census::{Census, Obstacle, Page, Sighting, State},
-    contents::{RuleContents, checksum, short},
+    contents::{checksum, short},
     copy::Guard,
-    drift::{Counts, RuleBaseline},
     fate,
     item::{Fate, Hold},
     listings::Listing,
     pass::Pass,
     reach::Root,
+    sites::Doubts,
 };
 
 const RULES: &str = "rules:
@@ -43,6 +43,8 @@ enum Outcome<'a> {
 /// The tenth round has ended, and has found one item of the ninth on no page.
 struct Round {
     census: Census,
+    doubts: Doubts,
+    has_live_seed: bool,
     /// The page that had the item. It was read, and the seeds lead to it.
     page: Page,
     row: KeyRow,
@@ -58,7 +60,7 @@ struct Round {
 type Change = fn(&mut Round);
 
 fn page(id: u128) -> Page {
-    let mut page = Page::unvisited(id.into(), 0, Some(Root::Seed), Reach::Linked);
+    let mut page = Page::unvisited(id.into(), 0, 0, Some(Root::Seed), Reach::Linked);
     (page.state, page.streak) = (State::Read, 1);
     page
 }
@@ -70,11 +72,13 @@ fn key() -> Fingerprint {
 impl Round {
     fn new() -> Self {
         let mut census = Census::default();
-        (census.has_ended, census.has_live_seed) = (true, true);
+        census.has_ended = true;
         let page = page(1);
         let row = KeyRow { owner: page.id, round: 9, digest: Some(DIGEST.into()), ..KeyRow::default() };
         Self {
             census,
+            doubts: Doubts::default(),
+            has_live_seed: true,
             page,
             row,
             rule: "product",
@@ -113,12 +117,17 @@ impl Round {
             head: Status { round: 10, now: 1_000, ..Status::default() },
             shards: &[],
             every_ms: self.is_scheduled.then_some(1_000),
+            longest_ms: None,
+            now_ms: 0,
+            publication: &Default::default(),
             accepts_gone: self.accepts_gone,
             drops_excluded: self.drops_excluded,
             has_peers: self.has_peers,
             loss_round: None,
             is_retired: &|_| false,
         };
+        let site = self.census.sites.at(&pass, "");
+        (site.doubts, site.has_live_seed) = (self.doubts, self.has_live_seed);
         let label = Label { rule: self.rule.to_owned(), missed_in: self.missed_in, ..Label::default() };
         let outcome =
             match fate::decide(&pass, &self.census, &KeyEntry { key: key(), row: self.row }, Some(&label)) {
@@ -142,7 +151,7 @@ fn check(situation: Change, cases: &[(&str, Change, Outcome<'_>)]) {
 }
 
 fn fail_a_listing(round: &mut Round) {
-    round.census.doubts.listing = Some(LISTING.to_owned());
+    round.doubts.listing = Some(LISTING.into());
 }
 
 #[test]
@@ -193,7 +202,7 @@ fn a_linked_page_without_its_item_may_be_an_error_page() {
 #[test]
 fn nothing_is_gone_while_no_seed_can_be_read() {
     check(
-        |round| round.census.has_live_seed = false,
+        |round| round.has_live_seed = false,
         &[
             ("from its own page", |_| {}, Held(Hold::StillLinked)),
             ("from a listing", Round::list, Held(Hold::StillLinked)),
@@ -257,7 +266,7 @@ fn an_excluded_page_keeps_its_item() {
 
 #[test]
 fn an_entry_is_gone_only_if_every_listing_was_read_to_its_end() {
-    let fail_a_new_page: Change = |round| round.census.doubts.new_page = Some(LISTING.to_owned());
+    let fail_a_new_page: Change = |round| round.doubts.new_page = Some(LISTING.into());
     let fail_a_listing_and_accept: Change = |round| {
         fail_a_listing(round);
         round.accepts_gone = true;
@@ -269,10 +278,10 @@ fn an_entry_is_gone_only_if_every_listing_was_read_to_its_end() {
             ("one has failed", fail_a_listing, Held(Hold::Unconfirmed(LISTING))),
             ("that cannot be accepted", fail_a_listing_and_accept, Held(Hold::Unconfirmed(LISTING))),
             ("a new page has failed", fail_a_new_page, Held(Hold::Unconfirmed(LISTING))),
-            ("a budget has ended one", |round| round.census.doubts.is_open = true, Held(Hold::OutOfSight)),
+            ("a budget has ended one", |round| round.doubts.is_open = true, Held(Hold::OutOfSight)),
             (
                 "one was read with other rules",
-                |round| round.census.doubts.is_outdated = true,
+                |round| round.doubts.is_outdated = true,
                 Held(Hold::OutOfSight),
             ),
             (
@@ -325,7 +334,7 @@ fn an_item_without_a_key_goes_if_its_page_vouches_for_that() {
             ("its listing is empty while another fails", empty_a_chain, Held(Hold::Unconfirmed(LISTING))),
             (
                 "the site is down",
-                |round| (round.page.state, round.census.has_live_seed) = (State::NotFound, false),
+                |round| (round.page.state, round.has_live_seed) = (State::NotFound, false),
                 Held(Hold::StillLinked),
             ),
             ("its rule was removed", |round| round.rule = "former", Gone),
@@ -377,30 +386,9 @@ fn an_unstable_listing_holds_all_deletions() {
         let absences = Absences {
             owners: is_missing.then_some(1).into_iter().collect(),
             fleeting,
-            has_disallowed: false,
+            ..Absences::default()
         };
-        let objection = absences.objection(&census.listings, 2);
+        let objection = absences.objections(&census.listings, 2).pop();
         assert_eq!(objection.as_ref().map(|shortfall| shortfall.kind.as_str()), expected, "{name}");
-    }
-}
-
-#[test]
-fn deletions_are_held_if_over_half_of_a_rules_items_vanish() {
-    let rules = RuleVersion::parse(RULES.to_owned()).unwrap();
-    for (rule, left, vanished, is_held) in [
-        ("product", 5, 5, false),
-        ("product", 4, 6, true),
-        ("product", 1, 8, false),
-        ("product", 0, 3, true),
-        ("product", 0, 2, false),
-        // Its listing was read, and is empty.
-        ("entry", 0, 3, false),
-        ("entry", 0, 10, true),
-    ] {
-        let mut counts = Counts::default();
-        counts.add(&RuleContents { items: left, ..RuleContents::default() }, "");
-        (counts.keys, counts.vanished) = (left, vanished);
-        let collapsed = counts.collapsed_from(rules.profile(rule).unwrap(), &RuleBaseline::default());
-        assert_eq!(collapsed, is_held.then_some(left + vanished), "{rule}: {left} left, {vanished} vanished");
     }
 }

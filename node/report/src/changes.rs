@@ -4,19 +4,19 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
     fmt,
-    fs::File,
     path::Path,
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use dolomedes_results::{
-    Event, Item, Lines, State, States,
+    Event, Item, ItemLog, Lines, State, States,
+    publication::site_of,
     record::{Change, UrlOutcome},
 };
 use serde::Serialize;
 use serde_json::Value;
 
-use super::diff;
+use super::{diff, pairing};
 
 /// One item or page that differs.
 #[derive(Serialize)]
@@ -26,6 +26,9 @@ pub struct Difference {
     /// `None` for a page.
     pub rule: Option<String>,
     pub(crate) id: Option<String>,
+    /// Present if the item has had another id until now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) previous_id: Option<String>,
     pub(crate) url: String,
     /// The item as it is now, or as it was last.
     pub(crate) data: BTreeMap<String, Value>,
@@ -41,22 +44,20 @@ pub(crate) struct Field {
 }
 
 /// The states before a round and after it.
+#[derive(Default)]
 struct Comparison {
-    start_ms: u64,
     before: States,
     after: States,
 }
 
 impl Comparison {
-    fn new(start_ms: u64) -> Self {
-        Self { start_ms, before: States::default(), after: States::default() }
-    }
-
-    fn add(&mut self, event: Event) {
-        if event.rank.time_ms < self.start_ms {
+    fn add(&mut self, event: Event, is_before: bool, is_after: bool) {
+        if is_before {
             self.before.add(event);
         }
-        self.after.add(event);
+        if is_after {
+            self.after.add(event);
+        }
     }
 
     /// The places of the old and the new version, wherever they differ, in the order of the output.
@@ -66,6 +67,11 @@ impl Comparison {
             let old = self.before.get(key).and_then(State::current_version);
             if old != state.current_version() {
                 versions.push((state.latest(), old, state.current_version()));
+            }
+        }
+        for (key, state) in self.before.iter() {
+            if self.after.get(key).is_none() && state.current_version().is_some() {
+                versions.push((state.latest(), state.current_version(), None));
             }
         }
         versions.sort_unstable();
@@ -84,7 +90,7 @@ pub struct Round {
     /// Whether it keeps the content of pages.
     pub has_content: bool,
     start_ms: u64,
-    items: Lines,
+    items: ItemLog,
     pages: Lines,
 }
 
@@ -93,19 +99,11 @@ type Visit<'v> = &'v mut dyn FnMut(Difference) -> anyhow::Result<()>;
 impl Round {
     /// `None` if there has been only one.
     pub fn last(out: &Path) -> anyhow::Result<Option<Self>> {
-        let mut files = Vec::new();
-        for path in ["items.jsonl", "gone.jsonl"].map(|name| out.join(name)) {
-            if path.exists() {
-                let file = File::open(&path).with_context(|| format!("cannot read `{}`", path.display()))?;
-                files.push((path.display().to_string(), file));
-            }
-        }
-        let items = (!files.is_empty()).then(|| Lines::of(files)).transpose()?;
-        Self::of(super::open(out)?, items)
+        Self::of(super::open(out)?, ItemLog::open(out)?)
     }
 
     /// The same for these records, and the lines of items if the crawl has rules.
-    pub fn of(pages: Lines, items: Option<Lines>) -> anyhow::Result<Option<Self>> {
+    pub fn of(pages: Lines, items: Option<ItemLog>) -> anyhow::Result<Option<Self>> {
         let mut first = None;
         let mut failures = HashMap::new();
         let mut has_content = false;
@@ -143,38 +141,25 @@ impl Round {
         }))
     }
 
-    /// Visits the items that differ.
+    /// Visits the items whose published rows differ.
     pub fn items(&self, visit: Visit<'_>) -> anyhow::Result<()> {
-        let lines = &self.items;
-        let mut comparison = Comparison::new(self.start_ms);
-        let mut reader = lines.from(0);
-        while let Some(line) = reader.next_line()? {
-            comparison.add(line.item()?.event(line.place));
-        }
-
-        let read = |place| anyhow::Ok(Difference::of_item(Item::parse(&lines.text_at(place)?)?)?);
-        for (old, new) in comparison.versions() {
-            match (old.map(read).transpose()?, new.map(read).transpose()?) {
-                (None, None) => {}
-                (None, Some(new)) => visit(new)?,
-                (Some(old), None) => visit(Difference { change: Change::Gone, ..old })?,
-                (Some(old), Some(new)) => {
-                    let fields = changed_fields(&old.data, &new.data);
-                    if !fields.is_empty() {
-                        visit(Difference { change: Change::Changed, fields, ..new })?;
-                    }
-                }
-            }
-        }
-        Ok(())
+        let log = &self.items;
+        // Until the round's audit, its marks are those from before it.
+        let audited = log.publication.as_ref().filter(|it| it.at_ms >= self.start_ms);
+        let sides = |place, item: &Item<'_>, time_ms| {
+            let is_visible = log.standing(place, item).is_visible();
+            let is_settled = place < log.earlier_bytes || audited.is_none_or(|it| it.is_settled(item));
+            (is_visible && is_settled && time_ms < self.start_ms, is_visible)
+        };
+        compare_items(log, sides, visit)
     }
 
     /// Visits the pages that differ: in their content if that is kept, and else as the crawl has judged.
     pub fn pages(&self, visit: Visit<'_>) -> anyhow::Result<()> {
-        let mut comparison = Comparison::new(self.start_ms);
+        let mut comparison = Comparison::default();
         self.pages.each_record(|place, record| {
             if record.outcome != UrlOutcome::Sitemap {
-                comparison.add(record.event(place));
+                comparison.add(record.event(place), record.time_ms() < self.start_ms, true);
             }
         })?;
 
@@ -200,9 +185,54 @@ impl Round {
     }
 }
 
+/// Visits the items of a site whose lines that wait for an audit, or have failed one, differ from the published rows.
+pub fn held(log: &ItemLog, site: &str, visit: Visit<'_>) -> anyhow::Result<()> {
+    let sides = |place, item: &Item<'_>, _| {
+        let is_wanted = site_of(&item.url) == site;
+        (is_wanted && log.standing(place, item).is_visible(), is_wanted && place >= log.earlier_bytes)
+    };
+    compare_items(log, sides, visit)
+}
+
+/// `sides` says whether the line with this place and time belongs to the old state, and whether to the new one.
+fn compare_items(
+    log: &ItemLog,
+    sides: impl Fn(u64, &Item<'_>, u64) -> (bool, bool),
+    visit: Visit<'_>,
+) -> anyhow::Result<()> {
+    let mut comparison = Comparison::default();
+    let mut reader = log.lines.from(0);
+    while let Some(line) = reader.next_line()? {
+        let item = line.item()?;
+        let event = log.event(line.place, &item, line.place);
+        let (is_before, is_after) = sides(line.place, &item, event.rank.time_ms);
+        comparison.add(event, is_before, is_after);
+    }
+    let mut versions = comparison.versions();
+    pairing::pair(&log.lines, &mut versions)?;
+
+    let read = |place| anyhow::Ok(Difference::of_item(Item::parse(&log.lines.text_at(place)?)?)?);
+    for (old, new) in versions {
+        match (old.map(read).transpose()?, new.map(read).transpose()?) {
+            (None, None) => {}
+            (None, Some(new)) => visit(new)?,
+            (Some(old), None) => visit(Difference { change: Change::Gone, ..old })?,
+            (Some(old), Some(new)) => {
+                let fields = changed_fields(&old.data, &new.data);
+                let previous_id = old.id.filter(|id| Some(id) != new.id.as_ref());
+                if !fields.is_empty() || previous_id.is_some() {
+                    visit(Difference { change: Change::Changed, fields, previous_id, ..new })?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
 impl Difference {
     fn of_page(change: Change, url: String) -> Self {
-        Self { change, rule: None, id: None, url, data: BTreeMap::new(), fields: BTreeMap::new(), diff: None }
+        let (data, fields) = Default::default();
+        Self { change, rule: None, id: None, previous_id: None, url, data, fields, diff: None }
     }
 
     fn of_item(item: Item<'_>) -> serde_json::Result<Self> {

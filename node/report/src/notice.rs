@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_netproto::wire::v1::ShortfallList;
 use dolomedes_options::{options::NotifyOn, redact};
-use dolomedes_results::record::Change;
+use dolomedes_results::{fault::shortfall::stops_at_budget, record::Change};
 use serde_json::{Value, json};
 
 use crate::changes::{Difference, Round};
@@ -84,11 +84,12 @@ impl Notice<'_> {
             }
             Err(error) => (format!("its changes cannot be read: {error:#}"), Changes::default(), true),
         };
+        let falls_short = !is_complete && !stops_at_budget(self.verdict);
         let is_wanted = match wanted {
             NotifyOn::All => true,
             NotifyOn::Changes => may_have_changed,
-            NotifyOn::Incomplete => !is_complete,
-            NotifyOn::Both => may_have_changed || !is_complete,
+            NotifyOn::Incomplete => falls_short,
+            NotifyOn::Both => may_have_changed || falls_short,
         };
         if !is_wanted {
             return None;
@@ -108,6 +109,11 @@ impl Notice<'_> {
                 shortfall.kind,
                 redact::urls_in(&shortfall.cause).replace('`', "")
             ));
+        }
+        if !self.verdict.sites.is_empty() {
+            let sites =
+                self.verdict.sites.iter().take(MAX_LISTED).map(|it| format!("{} ({})", it.site, it.state));
+            lines.push(format!("sites: {}", Vec::from_iter(sites).join(", ")));
         }
         lines.extend(changes.first.iter().map(describe));
         let text = text_of(&lines, changes.counts.values().sum::<u64>() > changes.first.len() as u64);

@@ -1,4 +1,4 @@
-//! The current items in a crawl's output, found with bounded memory: the latest line of each id, unless that says `gone`.
+//! The current items in a crawl's output, found with bounded memory: the latest published line of each id, unless that says `gone`.
 
 use std::{
     collections::HashMap,
@@ -10,6 +10,7 @@ use anyhow::Context as _;
 
 use crate::{
     lines::{Line, Lines},
+    log::{ItemLog, Standing},
     state::{Event, Observation, Rank},
 };
 
@@ -20,45 +21,55 @@ const TEMPORARY: &str = "cannot use a temporary file; free some space, or set TM
 /// A selection of lines. They are numbered from 0, without the blank ones.
 pub struct CurrentItems {
     /// All lines.
-    pub lines: Lines,
+    pub log: ItemLog,
     /// One bit for each.
     selected: Vec<u64>,
     /// The time of the earliest.
     pub began_ms: u64,
+    /// Whether some are from a site that no audit has seen yet.
+    pub is_provisional: bool,
 }
 
 impl CurrentItems {
     /// Reads item lines. `progress` gets the number of lines so far.
-    pub fn read(lines: Lines, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Self> {
-        Self::read_within(lines, MAX_IDS, progress)
+    pub fn read(log: ItemLog, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Self> {
+        Self::read_within(log, MAX_IDS, progress)
     }
 
     /// Selects all of `count` lines, which need only `rule` and `data`.
     pub fn all(lines: Lines, count: u64) -> Self {
-        let mut this = Self { lines, selected: vec![0; count.div_ceil(64) as usize], began_ms: 0 };
+        let selected = vec![0; count.div_ceil(64) as usize];
+        let mut this = Self { log: lines.into(), selected, began_ms: 0, is_provisional: false };
         (0..count).for_each(|number| this.flip(number));
         this
     }
 
     pub(crate) fn read_within(
-        lines: Lines,
+        log: ItemLog,
         max_ids: usize,
         progress: &mut dyn FnMut(u64),
     ) -> anyhow::Result<Self> {
         let mut index = BufWriter::new(tempfile::tempfile().context(TEMPORARY)?);
         let mut began_ms = u64::MAX;
         let mut count = 0;
-        let mut reader = lines.from(0);
+        let mut is_provisional = false;
+        let mut reader = log.lines.from(0);
         while let Some(line) = reader.next_line()? {
             progress(count);
-            let event = line.item()?.event(count);
-            began_ms = began_ms.min(event.rank.time_ms);
-            write_event(&mut index, event).context(TEMPORARY)?;
+            let item = line.item()?;
+            let standing = log.standing(line.place, &item);
+            let event = log.event(line.place, &item, count);
+            if line.place >= log.earlier_bytes {
+                began_ms = began_ms.min(event.rank.time_ms);
+            }
+            is_provisional |= standing == Standing::Provisional;
+            write_event(&mut index, event, standing.is_visible()).context(TEMPORARY)?;
             count += 1;
         }
         let index = index.into_inner().context(TEMPORARY)?;
 
-        let mut this = Self { lines, selected: vec![0; count.div_ceil(64) as usize], began_ms };
+        let selected = vec![0; count.div_ceil(64) as usize];
+        let mut this = Self { log, selected, began_ms, is_provisional };
         let mut next = Some(0);
         while let Some(first) = next {
             let last = this.select_from(first, &index, count, max_ids).context(TEMPORARY)?;
@@ -74,7 +85,7 @@ impl CurrentItems {
         let mut index = BufReader::new(index);
         index.rewind()?;
         for number in 0..count {
-            let (key, rank, is_gone) = read_event(&mut index, number)?;
+            let Some((key, rank, is_gone)) = read_event(&mut index, number)? else { continue };
             if (first..=last).contains(&key) {
                 let known = latest.entry(key).or_insert((rank, is_gone));
                 *known = (rank, is_gone).max(*known);
@@ -110,7 +121,7 @@ impl CurrentItems {
 
     /// Visits every line, with whether it is selected.
     pub fn scan(&self, mut visit: impl FnMut(Line<'_>, bool) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let mut reader = self.lines.from(0);
+        let mut reader = self.log.lines.from(0);
         let mut number = 0;
         while let Some(line) = reader.next_line()? {
             visit(line, self.has(number))?;
@@ -141,19 +152,24 @@ impl CurrentItems {
 }
 
 /// The index has an entry for each line, so it needs no places.
-fn write_event(index: &mut impl Write, Event { key, rank, observation }: Event) -> io::Result<()> {
+fn write_event(
+    index: &mut impl Write,
+    Event { key, rank, observation }: Event,
+    is_visible: bool,
+) -> io::Result<()> {
     index.write_all(&key.to_le_bytes())?;
     index.write_all(&rank.epoch.to_le_bytes())?;
     index.write_all(&rank.time_ms.to_le_bytes())?;
-    index.write_all(&[u8::from(observation == Observation::Gone)])
+    index.write_all(&[u8::from(is_visible), u8::from(observation == Observation::Gone)])
 }
 
-/// Returns the key, the rank, and whether the line says `gone`.
-fn read_event(index: &mut impl Read, number: u64) -> io::Result<(u128, Rank, bool)> {
+/// Returns the key, the rank, and whether the line says `gone`. `None` if readers do not see the line.
+fn read_event(index: &mut impl Read, number: u64) -> io::Result<Option<(u128, Rank, bool)>> {
     let key = u128::from_le_bytes(read_array(index)?);
     let epoch = u64::from_le_bytes(read_array(index)?);
     let time_ms = u64::from_le_bytes(read_array(index)?);
-    Ok((key, Rank::new(epoch, time_ms, number), read_array(index)? == [1]))
+    let [is_visible, is_gone] = read_array(index)?.map(|byte| byte == 1);
+    Ok(is_visible.then(|| (key, Rank::new(epoch, time_ms, number), is_gone)))
 }
 
 fn read_array<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use crate::{
+    publication::Publication,
     record::Change,
     state::{Observation, Rank, State},
     stored::{Item, Record},
@@ -68,18 +69,25 @@ impl Past {
 }
 
 /// The lines of a job's records, or of its items.
-pub struct History {
+pub struct History<'a> {
     cutoff_ms: u64,
+    publication: Option<&'a Publication>,
     pasts: HashMap<u128, Past>,
     /// Whether each line is removable and before the cutoff.
     is_candidate: Vec<bool>,
     is_recent: Vec<bool>,
 }
 
-impl History {
-    /// Lines from `cutoff_ms` on stay.
-    pub fn new(cutoff_ms: u64) -> Self {
-        Self { cutoff_ms, pasts: HashMap::new(), is_candidate: Vec::new(), is_recent: Vec::new() }
+impl<'a> History<'a> {
+    /// Lines from `cutoff_ms` on stay. So do those of a held site, and the last ones that it has published.
+    pub fn new(cutoff_ms: u64, publication: Option<&'a Publication>) -> Self {
+        Self {
+            cutoff_ms,
+            publication,
+            pasts: HashMap::new(),
+            is_candidate: Vec::new(),
+            is_recent: Vec::new(),
+        }
     }
 
     /// The number of lines so far.
@@ -90,14 +98,15 @@ impl History {
     /// Takes a record or an item.
     pub fn add(&mut self, line: &[u8], is_page: bool, access: Access) -> anyhow::Result<()> {
         let number = self.count() as u64;
-        let (event, has_failed) = if is_page {
+        let (event, has_failed, is_settled) = if is_page {
             let record: Record = serde_json::from_slice(line)?;
-            (record.request_event(number), record.error.is_some())
+            (record.request_event(number), record.error.is_some(), true)
         } else {
-            (Item::parse(line)?.event(number), false)
+            let item = Item::parse(line)?;
+            (item.event(number), false, self.publication.is_none_or(|it| it.is_settled(&item)))
         };
         anyhow::ensure!(event.rank.time_ms > 0, "its `fetched_at` is not a time");
-        let is_old = event.rank.time_ms < self.cutoff_ms;
+        let is_old = event.rank.time_ms < self.cutoff_ms && is_settled;
         let is_tombstone = event.observation == Observation::Gone;
         self.is_recent.push(!is_old);
         self.is_candidate.push(is_old && access != Access::Fixed);
@@ -164,7 +173,7 @@ mod tests {
             ("17 22g", "17 22g"),
             ("11 22g 37", "37"),
         ] {
-            let mut history = History::new(5_000);
+            let mut history = History::new(5_000, None);
             for word in lines.split(' ') {
                 let line = serde_json::json!({"id": "a", "version": word.as_bytes()[0], "fetched_at": format!("1970-01-01T00:00:0{}Z", &word[1..2]),
                     "change": word.contains('g').then_some("gone")});

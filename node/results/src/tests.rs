@@ -73,7 +73,7 @@ fn current_pages(records: &[Value]) -> Table {
 /// Also compares the selection on disk with the states in memory.
 fn current_items(items: &[Value], max_ids: usize) -> Table {
     let (mut table, mut states, mut selected) = (Table::new(), States::default(), Vec::new());
-    let current = CurrentItems::read_within(files(items), max_ids, &mut |_| {}).unwrap();
+    let current = CurrentItems::read_within(files(items).into(), max_ids, &mut |_| {}).unwrap();
     let add = |line: crate::Line<'_>, is_selected| {
         let item = line.item()?;
         states.add(item.event(line.place));
@@ -91,7 +91,7 @@ fn current_items(items: &[Value], max_ids: usize) -> Table {
 fn pruned(lines: &[Value], is_page: bool, random: &mut fastrand::Rng) -> Vec<Value> {
     // A cutoff is the start of a round, which the earlier ones may overlap.
     let start_of_2027_ms = 1_798_761_600_000;
-    let mut history = History::new(start_of_2027_ms + 5_000 * random.u64(2..=ROUNDS));
+    let mut history = History::new(start_of_2027_ms + 5_000 * random.u64(2..=ROUNDS), None);
     for line in lines {
         let access = if random.u8(..8) == 0 { Access::Fixed } else { Access::Removable };
         history.add(line.to_string().as_bytes(), is_page, access).unwrap();

@@ -80,7 +80,7 @@ pub enum Data {
 
 impl Data {
     /// Whether it is more than null, empty text or an empty list.
-    pub(super) fn is_filled(&self) -> bool {
+    pub fn is_filled(&self) -> bool {
         match self {
             Self::Value(value) => !value.is_null() && value != "",
             Self::List(values) => !values.is_empty(),

@@ -12,12 +12,15 @@ use anyhow::Context as _;
 use dolomedes_crawl::{
     config::{self, CrawlConfig},
     crawl::{End, FullSummary},
+    status::completeness,
 };
 use dolomedes_options::CrawlOptions;
+use dolomedes_results::fault::shortfall::Kind;
 use dolomedes_telemetry::notice;
 use dolomedes_web::HttpArgs;
 
 use self::{notify::Notifier, save::Save};
+use super::strictness::Strictness;
 use super::{Exit, Usage, handlers::HandlerArgs};
 
 #[derive(clap::Args)]
@@ -39,9 +42,8 @@ pub(super) struct CrawlArgs {
     /// With --apply, only show the difference
     #[arg(long, requires = "apply", help_heading = "Recrawl")]
     dry_run: bool,
-    /// Exit with 3 if the result is incomplete
-    #[arg(long, help_heading = "Output")]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
     #[command(flatten)]
     http: HttpArgs,
     #[command(flatten)]
@@ -72,7 +74,7 @@ pub(super) fn run(
         reextract,
         apply,
         dry_run,
-        strict,
+        strictness,
         http,
         handlers,
         parent,
@@ -121,7 +123,13 @@ pub(super) fn run(
     let stdout_is_sink = config.sinks.uses_stdout();
     running::Run { http: Some(&http), has_parent: parent, ..Default::default() }.crawl(config, |ended| {
         let running::Ended { summary, watch, .. } = &ended;
-        let saved = save.map_or(Ok(()), |save| save.write(&ended));
+        let saved = save.map_or(Ok(0), |save| save.write(&ended));
+        let mut verdict = watch.completeness();
+        if let Ok(cut @ 1..) = saved {
+            let shortfall = Kind::CellsCut.at("", "the saved table lacks the end of a long text");
+            completeness::add(&mut verdict, cut, shortfall);
+        }
+        let exit = ended.failure().unwrap_or(strictness.of(&verdict));
         let summary = FullSummary {
             summary,
             this_run: watch.stats.this_run(),
@@ -132,20 +140,20 @@ pub(super) fn run(
             over_host_budget: watch.stats.over_host_budget(),
             low_yield: watch.stats.low_yield(),
             largest_pattern: watch.stats.largest_pattern().filter(|_| summary.end == End::BudgetReached),
-            completeness: watch.completeness(),
+            completeness: verdict,
             omissions: watch.omissions(),
         };
         print(&summary, json, stdout_is_sink)?;
         notifier.inspect(|notifier| notifier.end(&ended));
         saved?;
         if let Some(config) = retention {
-            if ended.exit(false) == Exit::Done {
+            if ended.failure().is_none() {
                 prune(&config)?;
             } else {
                 notice!("--keep removed nothing, because the crawl has stopped or failed");
             }
         }
-        Ok(ended.exit(strict))
+        Ok(exit)
     })
 }
 

@@ -2,14 +2,14 @@
 
 use std::{
     collections::BTreeSet,
-    fs::File,
-    io::{BufWriter, ErrorKind, Write as _},
+    io::{BufWriter, Write as _},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use dolomedes_items::{FILE, GONE_FILE, RuleVersion};
+use dolomedes_crawl::publication::checkpoints;
+use dolomedes_items::RuleVersion;
 use dolomedes_netproto::{
     call,
     wire::{
@@ -17,10 +17,10 @@ use dolomedes_netproto::{
         v1::{self, gone_items_client::GoneItemsClient, results_client::ResultsClient},
     },
 };
-use dolomedes_results::{CurrentItems, Item, Lines};
+use dolomedes_results::{CurrentItems, ITEMS_FILE, Item, ItemLog, Lines, publication::Publication};
 use dolomedes_sink::sink::{Export, Format};
 
-use super::{Exit, Usage, progress::counter, table};
+use super::{Exit, Usage, progress::counter, strictness::Strictness, table};
 
 #[derive(Args)]
 pub(super) struct ItemsArgs {
@@ -51,34 +51,40 @@ pub(super) struct TableArgs {
     /// With --file, print one JSON object at the end
     #[arg(long, requires = "file")]
     json: bool,
+    #[command(flatten)]
+    strictness: Strictness,
 }
 
 pub(super) fn run(ItemsArgs { out, table }: &ItemsArgs) -> anyhow::Result<Exit> {
-    table.write(files_in(out)?, "")
+    table.write(log_in(out)?, "")
 }
 
-/// The files with the items of an output directory.
-pub(super) fn files_in(out: &Path) -> anyhow::Result<Lines> {
-    let mut files = Vec::new();
-    for name in [FILE, GONE_FILE] {
-        let path = out.join(name);
-        match File::open(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound && name == GONE_FILE => {}
-            opened => {
-                let unreadable = || {
-                    format!(
-                        "cannot read `{}`; name the output directory of a crawl with --rules",
-                        path.display()
-                    )
-                };
-                files.push((path.display().to_string(), opened.with_context(unreadable)?));
-            }
-        }
-    }
-    Ok(Lines::of(files)?)
+/// The items of an output directory.
+pub(super) fn log_in(out: &Path) -> anyhow::Result<ItemLog> {
+    ItemLog::open(out)?.with_context(|| {
+        format!(
+            "cannot read `{}`; name the output directory of a crawl with --rules",
+            out.join(ITEMS_FILE).display()
+        )
+    })
 }
 
 pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> anyhow::Result<Exit> {
+    table.write(log_of_job(client, name).await?, name)
+}
+
+pub(super) async fn publication_of_job(client: &Client, job: &str) -> anyhow::Result<Option<Publication>> {
+    checkpoints::read(job, |name| async move { Ok(client.get_checkpoint(&name).await?.value) }).await
+}
+
+pub(super) async fn log_of_job(client: &Client, name: &str) -> anyhow::Result<ItemLog> {
+    // The publication comes first, so that all of its lines are read.
+    let has_ended = client.show_job(name).await?.state() == v1::JobState::Finished;
+    let mut publication = publication_of_job(client, name).await?;
+    if !has_ended {
+        publication.get_or_insert_default();
+    }
+
     let lines = match receive(client, name).await {
         // Retention has expired the cursor, which it does at most once in a round.
         Err(error) if matches!(error.downcast_ref(), Some(ClientError::Refused(status)) if status.code() == tonic::Code::InvalidArgument) => {
@@ -86,7 +92,7 @@ pub(super) async fn of_job(client: &Client, name: &str, table: TableArgs) -> any
         }
         lines => lines?,
     };
-    table.write(lines, name)
+    Ok(ItemLog { publication, ..lines.into() })
 }
 
 async fn receive(client: &Client, name: &str) -> anyhow::Result<Lines> {
@@ -150,7 +156,7 @@ async fn receive(client: &Client, name: &str) -> anyhow::Result<Lines> {
 }
 
 impl TableArgs {
-    fn write(&self, lines: Lines, job: &str) -> anyhow::Result<Exit> {
+    fn write(&self, log: ItemLog, job: &str) -> anyhow::Result<Exit> {
         let format = self.format.or_else(|| table::format_of(self.file.as_ref()?, None).ok());
         if format.is_none() && self.file.is_some() {
             eprintln!(
@@ -158,7 +164,7 @@ impl TableArgs {
             );
         }
         let rules = self.rules.as_deref().map(RuleVersion::load).transpose().map_err(Usage)?;
-        let mut items = CurrentItems::read(lines, &mut counter("lines read"))?;
+        let mut items = CurrentItems::read(log, &mut counter("lines read"))?;
         if let Some(rule) = &self.rule {
             keep_rule(&mut items, rule)?;
         }
@@ -168,9 +174,24 @@ impl TableArgs {
             is_exact: self.exact,
             ..Export::new(&items, rules.as_ref())
         };
-        table::write(&export, format.unwrap_or(Format::Jsonl), self.file.as_deref())?;
+        let cut = table::write(&export, format.unwrap_or(Format::Jsonl), self.file.as_deref())?;
 
-        let Some(path) = &self.file else { return Ok(Exit::Done) };
+        let held =
+            items.log.publication.iter().flat_map(|it| it.sites.values()).filter(|it| it.hold.is_some());
+        if let count @ 1.. = held.count() {
+            let sites = super::presets::counted(count, "site");
+            eprintln!(
+                "warning: the rows of {sites} are from before a round that has failed its audit; `sites` says why"
+            );
+        }
+        if items.is_provisional {
+            eprintln!(
+                "incomplete: the first round of a site has not ended, so its rows are only those so far"
+            );
+        }
+        let exit = self.strictness.exit(!items.is_provisional && cut == 0);
+
+        let Some(path) = &self.file else { return Ok(exit) };
         let summary = match self.json {
             true => {
                 serde_json::json!({"items": items.count(), "file": path.display().to_string()}).to_string()
@@ -178,7 +199,7 @@ impl TableArgs {
             false => format!("{} items in {}", items.count(), path.display()),
         };
         writeln!(std::io::stdout(), "{summary}").context("cannot write to standard output")?;
-        Ok(Exit::Done)
+        Ok(exit)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The command line: argument parsing and exit codes. Each command has its own module.
 //!
-//! Exit codes: 0 success, 1 failure (the message names the remedy), 2 usage error, 3 incomplete under `--strict`, 130 or 143 stopped by SIGINT or
+//! Exit codes: 0 success, 1 failure (the message names the remedy), 2 usage error, 3 incomplete, 130 or 143 stopped by SIGINT or
 //! SIGTERM (resumable).
 
 mod arguments;
@@ -40,7 +40,9 @@ mod report;
 mod rules;
 mod scaling;
 mod signals;
+mod sites;
 mod snapshot;
+mod strictness;
 mod table;
 pub mod time;
 mod to;
@@ -59,7 +61,7 @@ use dolomedes_telemetry as telemetry;
 use dolomedes_telemetry::{LogFormat, Role};
 
 const AFTER_HELP: &str = "\
-Exit codes: 0 success, 1 failure, 2 usage error, 3 incomplete result (only with --strict), 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
+Exit codes: 0 success, 1 failure, 2 usage error, 3 incomplete result (0 with --allow-incomplete), 130/143 stopped by SIGINT/SIGTERM (run the same command to resume).
 Logs: set DOLOMEDES_LOG, e.g. DOLOMEDES_LOG=info or DOLOMEDES_LOG=dolomedes=debug.";
 
 #[derive(Parser)]
@@ -105,6 +107,8 @@ enum Command {
     Why(why::WhyArgs),
     /// Write the current items of a crawl as CSV, JSON, JSON Lines, Parquet, XLSX or SQLite
     Items(items::ItemsArgs),
+    /// List the sites of a crawl with the result of their audit, or show or accept a round that is held
+    Sites(sites::SitesArgs),
     /// Write an HTML report on a crawl's output: broken links, redirects, slow pages, duplicates and skipped links
     Report(report::ReportArgs),
     /// Check and try extraction rules, and publish them to a job
@@ -152,7 +156,7 @@ pub(crate) enum Exit {
     Done,
     /// It failed, and has already printed the reason.
     Failed,
-    /// Its result is incomplete, and the user has passed `--strict`.
+    /// Its result is incomplete.
     Incomplete,
     /// It ran a child process, which exited with this code.
     As(u8),
@@ -211,6 +215,7 @@ pub fn main() -> ExitCode {
         Command::Fetch(args) => fetch::run(*args),
         Command::Why(args) => why::run(args),
         Command::Items(args) => items::run(&args),
+        Command::Sites(args) => sites::run(&args),
         Command::Report(args) => report::run(&args),
         Command::Rules(args) => rules::run(args),
         Command::Extract(args) => extract::run(&args),

@@ -49,6 +49,7 @@ const GROUPS: &[(&str, &[Entry])] = &[
             ),
             ("items", &["shop -o shop.sqlite"]),
             ("changes", &["shop"]),
+            ("sites", &["shop", "shop --show example.com", "shop --accept example.com"]),
             ("extract", &["--rules shop.yaml shop/warc/*.warc.gz"]),
             ("wacz", &["shop -o shop.wacz"]),
         ],

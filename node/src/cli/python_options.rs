@@ -18,8 +18,18 @@ Duration = str | timedelta | Literal[0]
 Path = str | PathLike[str]
 "#;
 /// The package sets these itself, takes them in another form, or cannot use them.
-const OWN: [&str; 9] =
-    ["name", "requests", "prune", "help", "json", "parent", "strict", "log_format", "urls"];
+const OWN: [&str; 10] = [
+    "name",
+    "requests",
+    "prune",
+    "help",
+    "json",
+    "parent",
+    "strict",
+    "allow_incomplete",
+    "log_format",
+    "urls",
+];
 
 fn annotation(arg: &Arg) -> String {
     if !arg.get_action().takes_values() {

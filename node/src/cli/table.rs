@@ -9,9 +9,10 @@ use std::{
 
 use anyhow::{Context as _, anyhow, ensure};
 use clap::ValueEnum as _;
-use dolomedes_items::{FILE, GONE_FILE, RuleVersion};
+use dolomedes_items::RuleVersion;
+use dolomedes_results::{GONE_FILE, ITEMS_FILE};
 use dolomedes_results::{PAGES_FILE, record::SKIPPED_FILE};
-use dolomedes_sink::sink::{Export, Format};
+use dolomedes_sink::sink::{Altered, Export, Format};
 
 use super::Usage;
 
@@ -34,22 +35,32 @@ pub(super) fn format_of(path: &Path, rules: Option<&RuleVersion>) -> Result<Form
     Ok(format)
 }
 
-/// Writes to the file, or else to standard output.
-pub(super) fn write(export: &Export<'_>, format: Format, path: Option<&Path>) -> anyhow::Result<()> {
-    let export = &Export { replaces: path, ..*export };
-    let encode = |out: &mut (dyn Write + Send)| {
-        match (export.write(format, out)?, format) {
-            (0, _) => {}
-            (cut, Format::Xlsx) => eprintln!(
-                "warning: {cut} cells were cut to the 32,767 characters that XLSX allows; SQLite and JSON keep them whole"
-            ),
-            (altered, _) => eprintln!(
-                "warning: {altered} cells got an apostrophe or were cut, so that a spreadsheet runs no formula; XLSX and JSON keep them, as does the --exact of `items`"
-            ),
-        }
-        Ok(())
-    };
+/// Writes to the file, or else to standard output. Returns the number of cells that the format has cut.
+pub(super) fn write(export: &Export<'_>, format: Format, path: Option<&Path>) -> anyhow::Result<u64> {
+    let mut altered = Altered::default();
+    write_to(&Export { replaces: path, ..*export }, format, path, &mut altered)?;
 
+    let Altered { quoted, cut } = altered;
+    if quoted > 0 {
+        eprintln!(
+            "warning: {quoted} cells got an apostrophe, so that a spreadsheet runs no formula; XLSX and JSON keep them, as does the --exact of `items`"
+        );
+    }
+    if cut > 0 {
+        eprintln!(
+            "warning: {cut} cells were cut, because a spreadsheet takes only 32,767 characters; SQLite and JSON keep them whole"
+        );
+    }
+    Ok(cut)
+}
+
+fn write_to(
+    export: &Export<'_>,
+    format: Format,
+    path: Option<&Path>,
+    altered: &mut Altered,
+) -> anyhow::Result<()> {
+    let mut encode = |out: &mut (dyn Write + Send)| export.write(format, out).map(|counts| *altered = counts);
     let Some(path) = path else {
         if format == Format::Sqlite {
             return Err(Usage(anyhow!("a database needs a file; add --file")).into());
@@ -88,7 +99,7 @@ pub(super) fn replace(
     );
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let dir = path.parent().unwrap_or(&path);
-    let is_output = [FILE, GONE_FILE, PAGES_FILE, SKIPPED_FILE].iter().any(|name| path.ends_with(name));
+    let is_output = [ITEMS_FILE, GONE_FILE, PAGES_FILE, SKIPPED_FILE].iter().any(|name| path.ends_with(name));
     ensure!(!is_output || !dir.join(PAGES_FILE).exists(), "that is a file of a crawl; choose another --file");
     let permissions = old.map_or(Permissions::from_mode(0o666), |old| old.permissions());
     let mut staged = tempfile::Builder::new().permissions(permissions).tempfile_in(dir)?;

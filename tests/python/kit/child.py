@@ -93,6 +93,8 @@ def use_binary(path: str) -> None:
         if name.startswith(("OTEL_", "DOLOMEDES_")) and not name.endswith(("_ENV", "_SABOTAGE")):
             del os.environ[name]
     os.environ["DOLOMEDES_BIN"] = os.path.abspath(found)
+    # The scripts judge the results themselves.
+    os.environ["DOLOMEDES_ALLOW_INCOMPLETE"] = "1"
 
 
 def binary() -> str:

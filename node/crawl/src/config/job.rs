@@ -74,6 +74,9 @@ pub struct History {
     pub generation: u32,
     /// The round that makes up for the latest loss of records, or 0.
     pub loss_round: u64,
+    /// The site whose items have ids without its name. `None` if that holds for all, as in a crawl that an earlier release began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_site: Option<String>,
 }
 
 impl History {

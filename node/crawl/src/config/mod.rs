@@ -8,7 +8,7 @@ pub mod notify;
 mod preset;
 mod render;
 pub mod resolve;
-mod resume;
+pub(crate) mod resume;
 pub mod retired;
 mod run;
 pub mod signing;

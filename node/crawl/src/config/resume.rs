@@ -108,6 +108,21 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
     (&["idle-timeout", "total-timeout", "min-rate", "retry-status"], Applies),
 ];
 
+/// The options that ask more of each page, or something else, than they did in the last run. Both are a [`JobSpec::last_run`].
+pub(crate) fn added_options<'a>(
+    last: &'a BTreeMap<String, String>,
+    now: &'a BTreeMap<String, String>,
+) -> impl Iterator<Item = &'static str> + 'a {
+    let has_changed = |flag: &&str| {
+        let is_set = |value: &&String| *value != NOT_SET && **value != switch(false);
+        // A reconciliation knows which pages were read with other rules.
+        let is_new =
+            if *flag == "rules" { !last.contains_key(*flag) } else { last.get(*flag) != now.get(*flag) };
+        !last.is_empty() && is_new && now.get(*flag).filter(is_set).is_some()
+    };
+    ["content", "main-content", "metadata", "rules"].into_iter().filter(has_changed)
+}
+
 impl JobSpec {
     /// Checks that this job can resume with the settings `wanted`. The error names the flags that must not change.
     pub fn check_resumable(&self, wanted: &JobSpec) -> anyhow::Result<()> {

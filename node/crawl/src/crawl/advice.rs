@@ -68,15 +68,16 @@ impl Advice {
         }
     }
 
-    /// Takes a page that was fetched successfully and read.
-    pub(crate) fn on_page(&self, plan: &Plan<'_>, record: &PageRecord) {
+    /// Takes a page that was fetched successfully and read. Returns whether a twin has served it too.
+    pub(crate) fn on_page(&self, plan: &Plan<'_>, record: &PageRecord) -> bool {
         let url = &plan.work.url;
         self.reporter.stats().usage.lock().add(url, record.referrer.as_deref(), is_secondary(url, record));
         // Seeds are never folded.
-        if !plan.work.task.is_seed()
-            && let Some(text) = self.twins.observe(url, record, plan.round())
-        {
-            self.reporter.warn("duplicate sites", text);
+        let repeat =
+            (!plan.work.task.is_seed()).then(|| self.twins.observe(url, record, plan.round())).flatten();
+        if repeat == Some(true) {
+            self.reporter.warn("duplicate sites", self.twins.warning(url));
         }
+        repeat.is_some()
     }
 }

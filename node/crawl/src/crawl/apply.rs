@@ -37,7 +37,11 @@ pub(super) fn update(spec: &mut JobSpec, config: &CrawlConfig) -> anyhow::Result
         spec.exclude.clone_from(&config.job.exclude);
     }
     spec.check_resumable(&config.job)?;
+    let used = dolomedes_sink::sink::used_sinks(&config.data_dir.join("sinks"))?;
     if !config.applies {
+        if !without(&config.sinks.names(), &used).iter().all(|name| name == "stdout") {
+            spec.history.write_again();
+        }
         store_seeds(spec, &config.job.seeds);
         return Ok(Vec::new());
     }
@@ -50,7 +54,6 @@ pub(super) fn update(spec: &mut JobSpec, config: &CrawlConfig) -> anyhow::Result
     let retired = Retired::new(spec.scope, &spec.history.retired, &new);
     let seeds = Difference::of_seeds(&removed, &without(&new, &old), &retired);
 
-    let used = dolomedes_sink::sink::used_sinks(&config.data_dir.join("sinks"))?;
     let mut sinks = Difference::between("sink", &used, &config.sinks.names());
     sinks.notes.extend((!sinks.added.is_empty()).then(|| SINK_ADDED.to_owned()));
     sinks.notes.extend((!sinks.removed.is_empty()).then(|| SINK_REMOVED.to_owned()));

@@ -1,15 +1,19 @@
 //! Keeps standalone crawls apart where they could meet: in the default directories, and in a database.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, path::PathBuf};
 
 use anyhow::anyhow;
 use dolomedes_document::url::AsWritten as _;
-use dolomedes_options::Usage;
+use dolomedes_options::{Usage, redact};
 use dolomedes_sink::sink::Standalone;
 use url::{Position, Url};
 
 use super::{explain, start};
-use crate::{config::CrawlConfig, model::job::JOB};
+use crate::{
+    config::{CrawlConfig, JobSpec},
+    model::job::JOB,
+    stages::s6_compare::keys::key_site,
+};
 
 fn parse<'a>(roots: impl IntoIterator<Item = &'a String>) -> Vec<Url> {
     roots.into_iter().flat_map(|root| Url::parse_as_written(root)).collect()
@@ -61,4 +65,21 @@ pub(super) fn of(config: &CrawlConfig) -> Standalone {
         offsets: config.data_dir.join("sinks"),
         is_fresh: config.fresh,
     }
+}
+
+/// See [`History::first_site`](crate::config::History::first_site).
+pub fn first_site(config: &CrawlConfig) -> String {
+    roots(config).first().map_or_default(|root| key_site(root, config.job.scope).to_owned())
+}
+
+/// Identifies the options that decide which rows a crawl gives.
+pub(super) fn recipe(config: &CrawlConfig) -> String {
+    let seeds = config.job.seeds.iter().map(|seed| redact::url_and_query(seed)).collect();
+    let job = JobSpec { seeds, out: PathBuf::new(), warc: false, ..config.job.clone() };
+    let run = &config.run;
+    let budgets = [run.max_pages, run.max_bytes, run.max_pages_per_host, run.max_bytes_per_host];
+    let rules = config.extract.rules.as_deref().map(dolomedes_items::version_id);
+    let parts =
+        serde_json::json!([job, config.seed_file.as_ref().map(|it| it.to_string_lossy()), budgets, rules]);
+    blake3::hash(parts.to_string().as_bytes()).to_hex()[..16].to_owned()
 }

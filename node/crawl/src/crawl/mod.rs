@@ -36,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{
     apply::differences,
+    identity::first_site,
     open::{AttachedJob, queue_rules, random_seed},
     recrawl::schedule_commands,
     retention::prune,
@@ -442,7 +443,7 @@ async fn work_on(
             renderer: (config.render.is_enabled && !run.replays).then(|| Renderer::for_crawl(config, &rules)),
             extractor: extractor.clone(),
             keys: Keys { head: frontier.head(queue), worker: dirs.worker, only_changes: run.only_changes },
-            comparer: Comparer::new(config, rules.clone(), reporter.clone()),
+            comparer: Comparer::new(config, history.first_site.clone(), rules.clone(), reporter.clone()),
             downloads: Downloads::new(rules.clone(), reporter.clone()),
             recorder: Recorder { frontier: frontier.clone(), queue, reporter: reporter.clone() },
             links: rules.clone(),
@@ -470,11 +471,11 @@ async fn work_on(
             links: rules.clone(),
             extractor: extractor.clone(),
             reporter: stages.reporter.clone(),
-            tables: delivery.healer().map(|healer| reconcile::tables::Tables {
-                healer,
-                outputs: delivery.clone(),
-                out: config.job.out.clone(),
-            }),
+            output: reconcile::publisher::Output {
+                dir: config.job.out.clone(),
+                sinks: delivery.clone(),
+                recipe: identity::recipe(config),
+            },
         });
 
         let links = rules.clone();

@@ -13,6 +13,7 @@ use dolomedes_raft::{
     group::{Group, GroupOptions},
     machine::read::State,
 };
+use dolomedes_results::publication::Publication;
 use dolomedes_sink::{
     sink::{
         Checksums, CommittedOffsets, Downloads, GoneLines, JsonLines, Lines, LinesFile, Origin, Outputs,
@@ -26,18 +27,23 @@ use dolomedes_storage::{
     spool::{Spool, SpoolReader},
 };
 
-use super::{Ended, RunResult, apply, recrawl};
+use super::{Ended, RunResult, apply, identity, recrawl};
 use crate::{
-    config::{CrawlConfig, History, JobSpec},
+    config::{CrawlConfig, History, JobSpec, resume::added_options},
     frontier::Frontier,
     links::rules::LinkRules,
-    model::job::{JOB, JobDirs},
+    model::{
+        job::{JOB, JobDirs},
+        shortfall::Kind,
+    },
+    publication::files,
     stages::s7_commit::{
         deliver::{Replica, SLOW_TIMEOUT, Supervisor},
         finisher::enqueue,
         recovery,
     },
     status::{
+        budget,
         completeness::{self, NOTHING_REACHED, Progress},
         stats::Stats,
         summary::{End, Summary},
@@ -94,7 +100,13 @@ pub(crate) async fn embedded(config: &CrawlConfig, watch: &Watch, clock: Clock) 
         let out = &config.job.out;
         DataDir::clear(&config.data_dir, |sinks| {
             let saved = keep_added_rows(sinks, out, watch);
-            saved.and_then(|()| CommittedOffsets::discard(sinks, out)).map_err(|error| match error {
+            let carry = || {
+                keep_published_rows(config, watch).map_err(|error| {
+                    dolomedes_storage::Error::io("clear", out, std::io::Error::other(format!("{error:#}")))
+                        .into()
+                })
+            };
+            saved.and_then(|()| CommittedOffsets::discard(sinks, out, carry)).map_err(|error| match error {
                 SinkError::Storage(error) => error,
                 other => dolomedes_storage::Error::io("clear", out, std::io::Error::other(other.to_string())),
             })
@@ -106,6 +118,22 @@ pub(crate) async fn embedded(config: &CrawlConfig, watch: &Watch, clock: Clock) 
         engine: RocksOptions::default(),
     };
     Ok(Embedded::open(&config.data_dir, options).await?)
+}
+
+/// Saves the last good rows before `--fresh`, which is also the remedy for an output that cannot be read.
+fn keep_published_rows(config: &CrawlConfig, watch: &Watch) -> anyhow::Result<()> {
+    let out = &config.job.out;
+    if config.extract.rules.is_some() {
+        match files::carry_over(out, &identity::recipe(config)) {
+            Err(error) if error.downcast_ref::<dolomedes_storage::Error>().is_none() => {
+                watch.notify(format!(
+                    "warning: the earlier rows are not kept until the new ones pass their audit: {error:#}"
+                ));
+            }
+            carried => return carried,
+        }
+    }
+    files::forget(out)
 }
 
 /// Saves the rows that the user has added to the output, and says where.
@@ -165,7 +193,11 @@ pub(crate) async fn open(
         sinks.push(Box::new(Lines::open(LinesFile::Skipped, &config.job.out, &offsets)?));
     }
     let had_rules = LinesFile::Items.was_used(&offsets)?;
+    let mut published = Publication::default();
     if config.extract.rules.is_some() {
+        if !in_cluster {
+            published = files::begin(&config.job.out, !had_rules)?;
+        }
         if !had_rules && offsets.start() > 0 {
             watch.notify(
                 "warning: the rules apply only to pages that are not fetched yet, or that --refresh or --every visits again"
@@ -193,7 +225,10 @@ pub(crate) async fn open(
     let checksums =
         tokio::task::spawn_blocking(move || in_cluster.then(|| Checksums::open(&part)).transpose()).await??;
     let id = xxhash_rust::xxh3::xxh3_128(&spec.hash_seed.to_le_bytes()) as u32;
-    let origin = Origin { id, job: dirs.job.clone(), node, spool: dirs.spool.clone(), checksums };
+    let keeps_earlier = published.sites.values().any(|site| site.keeps_earlier);
+    let has_accepted = published.sites.into_values().any(|site| site.is_accepted());
+    let origin =
+        Origin { id, job: dirs.job.clone(), node, spool: dirs.spool.clone(), checksums, keeps_earlier };
     let (outputs, spool) = Outputs::open(config.sink_settings(), origin, &offsets, sinks)?;
     let rejected = outputs.progress.sinks().iter().map(|sink| sink.rejected).sum();
     if rejected > 0 {
@@ -202,9 +237,9 @@ pub(crate) async fn open(
         ));
     }
     watch.set_delivery(outputs.progress.clone());
-    for name in outputs.late.iter().filter(|_| !in_cluster && !config.applies) {
+    for name in outputs.late.iter().filter(|_| !in_cluster && !config.applies && !config.refresh) {
         watch.notify(format!(
-            "warning: sink {name} gets only pages that are not fetched yet; use --fresh to start over"
+            "warning: sink {name} gets only pages that are not fetched yet; a round with --refresh gives it all"
         ));
     }
     resubmit_undecided(frontier, dirs, spool.reader(), spool.last_seq()).await?;
@@ -214,7 +249,8 @@ pub(crate) async fn open(
         rules.is_reconciled = true;
         rules.walks = version.rules.follow_only() && config.run.every_ms.is_none();
         rules.set_starts(version.rules.start_on(today).flatten());
-        if (config.run.accept_gone || config.run.drop_excluded || outputs.has_new_table) && !in_cluster {
+        let accepts = config.run.accept_gone || has_accepted && !config.run.only_reads;
+        if (accepts || config.run.drop_excluded || outputs.has_new_table) && !in_cluster {
             frontier.submit(Step::Request(()).to_command(queue)).await?;
         }
     }
@@ -310,7 +346,7 @@ pub(crate) async fn take_job(
     let Some((queue, spec, info)) = stored else {
         let mut spec = JobSpec { hash_seed: random_seed()?, seeds: Vec::new(), ..config.job.clone() };
         apply::update(&mut spec, config)?;
-        spec.history = History::default();
+        spec.history = History { first_site: Some(identity::first_site(config)), ..History::default() };
         spec.begin_run(config);
         let create = Command::CreateQueue {
             name: JOB.to_owned(),
@@ -323,11 +359,12 @@ pub(crate) async fn take_job(
         return Ok((AttachedJob { queue, spec, before: None }, false));
     };
     let mut spec = JobSpec::decode(&spec)?;
+    let generation = spec.history.generation;
     for difference in apply::update(&mut spec, config)? {
         watch.notify(difference.to_string());
     }
     let has_results = info.counters.accepted > info.counters.ready;
-    let old_rules = spec.last_run.get("rules").cloned();
+    let last_run = spec.last_run.clone();
     spec.begin_run(config)
         .into_iter()
         .filter(|_| has_results && !config.run.replays)
@@ -341,9 +378,18 @@ pub(crate) async fn take_job(
     // Even a finished crawl needs a new verdict. The request comes first, so that a crash cannot lose it.
     if has_results
         && !refreshes
-        && old_rules.zip(spec.last_run.get("rules")).is_some_and(|(old, new)| old != *new)
+        && last_run.get("rules").zip(spec.last_run.get("rules")).is_some_and(|(old, new)| old != new)
     {
         frontier.submit(Step::Request(()).to_command(queue)).await?;
+    }
+    // Under a schedule, the next visits catch up by themselves.
+    if has_results && !refreshes && schedule.is_none() && !config.run.only_reads {
+        let used = dolomedes_sink::sink::used_sinks(&config.data_dir.join("sinks"))?;
+        let has_new_sink = spec.history.generation > generation && config.sinks.has_new_log(&used);
+        for option in added_options(&last_run, &spec.last_run).chain(has_new_sink.then_some("sink")) {
+            let cause = format!("the pages of earlier runs lack what --{option} asks for now");
+            frontier.set_shortfall(queue, option, Kind::AddedLater.at("", &cause), false).await;
+        }
     }
     let configure = Command::ConfigureQueue {
         queue,
@@ -425,7 +471,8 @@ pub(super) async fn summarize(
     watch: &Watch,
     ended: Ended,
 ) -> anyhow::Result<Summary> {
-    let counters: Counters = frontier.info(queue).await?.counters;
+    let info = frontier.info(queue).await?;
+    let counters: Counters = info.counters;
     let stats = &watch.stats;
     let pages_now = Stats::get(&stats.pages);
     let Ended { worked: RunResult { end, already_finished, totals }, started } = ended;
@@ -442,8 +489,11 @@ pub(super) async fn summarize(
     let reached_nothing = end == End::Finished && rounds.reached_nothing(&counters);
     stats.over_host_budget.store(over_host_budget, std::sync::atomic::Ordering::Relaxed);
     if let Frontier::Embedded(group) = frontier {
-        let account =
+        let mut account =
             group.view(|reader, generation| State::new(reader, group.number(), generation).account(queue))?;
+        if end == End::BudgetReached || end == End::Finished && over_host_budget > 0 {
+            account.add(1, budget::shortfall(frontier, JOB, &info).await?);
+        }
         let progress = match end {
             End::Stopped => Progress::Stopped,
             _ if reached_nothing => Progress::ReachedNothing,

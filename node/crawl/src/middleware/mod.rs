@@ -67,6 +67,8 @@ pub struct Call<'a> {
     pub(crate) streaming: Option<Streaming>,
     /// The cookies that the response may not set.
     pub(crate) pins: Vec<Pins>,
+    /// Whether it follows a link that the crawler has found by itself, and so may not switch the currency or language.
+    pub(crate) keeps_locale: bool,
 }
 
 impl Call<'_> {
@@ -79,6 +81,7 @@ impl Call<'_> {
             round: None,
             streaming: None,
             pins: Vec::new(),
+            keeps_locale: false,
             referrer: None,
             is_robots: false,
             proxy: None,

@@ -143,7 +143,11 @@ impl Diagnostics {
     /// Whether the page may have items or links that the visit has not seen.
     pub(crate) fn hide_content(&self) -> bool {
         self.losses().any(|(kind, _)| {
-            !matches!(kind, Kind::Field | Kind::Download | Kind::Encoding | Kind::OutOfScope)
+            let is_of_items =
+                matches!(kind, Kind::Field | Kind::Download | Kind::Encoding | Kind::KeyShared | Kind::Twins);
+            let is_of_other_pages =
+                matches!(kind, Kind::OutOfScope | Kind::MovedSeed | Kind::ScriptPager | Kind::SessionIds);
+            !is_of_items && !is_of_other_pages
         })
     }
 

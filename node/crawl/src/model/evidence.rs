@@ -63,7 +63,6 @@ pub(crate) struct Evidence {
     pub content: Option<u64>,
     /// Whether data is surely lost if most of the host has that content.
     pub is_substitute: bool,
-    pub is_redirect: bool,
     /// Whether the run has `--accept-gone`.
     pub is_accepted: bool,
     /// A hash of the other body that the page had at its last visit.

@@ -95,6 +95,9 @@ pub(crate) struct Memory {
     /// The items that its errback has given in the last visit.
     #[prost(message, optional, tag = "12")]
     pub errback_items: Option<Digests>,
+    /// The round in which `node` has visited it.
+    #[prost(uint64, tag = "13")]
+    pub node_round: u64,
 }
 
 /// What a page of a listing should look like.

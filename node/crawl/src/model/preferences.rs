@@ -70,6 +70,15 @@ fn switch(link: &Url, headers: &HeaderMap) -> Option<Switch> {
     None
 }
 
+/// The cookie in which the response to a link stores the currency or language that the link has chosen.
+pub(crate) fn locale_cookie(link: &Url, headers: &HeaderMap) -> Option<String> {
+    const ANSWERS: [&str; 6] = ["yes", "no", "ok", "on", "off", "all"];
+    let Switch { cookie, .. } = switch(link, headers)?;
+    let (_, value) = preferences(headers).find(|(name, _)| *name == cookie)?;
+    let is_code = value.split(['-', '_']).all(|part| matches!(part.len(), 2 | 3));
+    (is_code && !ANSWERS.iter().any(|answer| value.eq_ignore_ascii_case(answer))).then_some(cookie)
+}
+
 /// The name of a preference in the user's `Cookie` header that the response replaces.
 pub(crate) fn replaced<'a>(given: &HeaderMap, response: &'a HeaderMap) -> Option<&'a str> {
     for (name, value) in preferences(response) {
@@ -131,6 +140,24 @@ mod tests {
             assert_eq!(preferences.observe(&link, &headers(header::SET_COOKIE, cookie)), None);
             let warning = preferences.observe(&link.join(next).unwrap(), &HeaderMap::new());
             assert_eq!(warning.is_some(), warns, "{link} {cookie} {next}");
+        }
+    }
+
+    #[test]
+    fn only_a_currency_or_language_is_a_locale() {
+        for (query, cookie, expected) in [
+            ("currency=sek", "cur=SEK; Path=/", Some("cur")),
+            ("hl=pt-BR", "lang=pt-BR", Some("lang")),
+            ("adult=yes", "adult=yes", None),
+            ("view=grid", "view=grid", None),
+            ("page=2", "lang=en", None),
+        ] {
+            let link = Url::parse(&format!("http://a.test/?{query}")).unwrap();
+            assert_eq!(
+                locale_cookie(&link, &headers(header::SET_COOKIE, cookie)).as_deref(),
+                expected,
+                "{query}"
+            );
         }
     }
 

@@ -32,8 +32,8 @@ impl Twins {
         Self { state: Mutex::new(state), is_folding }
     }
 
-    /// Counts a page of a round, and returns a warning when its origin turns out to be a twin.
-    pub(crate) fn observe(&self, url: &Url, record: &PageRecord, round: u64) -> Option<String> {
+    /// Counts a page of a round. If a twin has served it too, returns whether its origin has just turned out to be a twin.
+    pub(crate) fn observe(&self, url: &Url, record: &PageRecord, round: u64) -> Option<bool> {
         let origin = &url[..Position::BeforePath];
         let address = without_name(url.as_str());
         // Pages that name their own host differ in their bytes, but not in their canonical URL.
@@ -55,17 +55,20 @@ impl Twins {
         }
         let repeats = state.repeats.get_or_insert_mut(own, || 0);
         *repeats = repeats.saturating_add(1);
+        Some(*repeats == MIN_PAGES)
+    }
+
+    pub(crate) fn warning(&self, url: &Url) -> String {
+        let origin = &url[..Position::BeforePath];
         let remedy = if self.is_folding {
             "give each site one seed, under the name to which it redirects, and add --fresh"
         } else {
             "--fold-twins --fresh fetches each page once"
         };
-        (*repeats == MIN_PAGES).then(|| {
-            format!(
-                "{origin} serves the same pages as its twin with or without www or TLS, so the output has duplicates; \
+        format!(
+            "{origin} serves the same pages as its twin with or without www or TLS, so the output has duplicates; \
                  {remedy}"
-            )
-        })
+        )
     }
 }
 

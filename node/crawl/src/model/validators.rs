@@ -19,6 +19,8 @@ const MAX_FALSE_ALARMS: u32 = 2;
 pub(crate) enum Doubt {
     /// By `--full` or `--max-validator-age`.
     Expired,
+    /// By [`usual_max_age_ms`].
+    Sampled,
     Host,
     Date,
     Sitemap,
@@ -28,13 +30,19 @@ pub(crate) enum Doubt {
 impl Doubt {
     pub(crate) fn reason(self) -> Option<&'static str> {
         match self {
-            Self::Expired => None,
+            Self::Expired | Self::Sampled => None,
             Self::Host => Some("its host has changed a page without changing its validators"),
             Self::Date => Some("its Last-Modified is in the future, or a build tool's fixed date"),
             Self::Sitemap => Some("a sitemap or feed gives a later date for it"),
             Self::Contradicted => Some("a 304 named another version"),
         }
     }
+}
+
+/// How long a page's validators are believed by default. The times differ, so that no round downloads everything, while the first
+/// pages soon show whether their host's validators are frozen.
+pub(crate) fn usual_max_age_ms(page: u128) -> u64 {
+    7 * DAY_MS + page as u64 % (23 * DAY_MS)
 }
 
 /// What a host's 304s are worth. It is stored with the host.
@@ -128,7 +136,9 @@ impl Body {
     }
 
     /// Notes a 304 that is believed. Once its dates stand still again, the next one that moves is news.
-    pub(crate) fn set_confirmed(&mut self, last_modified: Option<&str>, lastmod_ms: u64) {
+    pub(crate) fn set_confirmed(&mut self, last_modified: Option<&str>, lastmod_ms: u64, now_ms: u64) {
+        // An earlier release has not dated its download.
+        self.downloaded_ms.get_or_insert(now_ms);
         if Some(lastmod_ms) <= self.lastmod_ms
             && last_modified.is_none_or(|date| parse_date(date) == self.date_ms())
         {

@@ -49,10 +49,7 @@ pub(super) async fn record(
     let name = rounds_checkpoint(job);
     let stored = frontier.checkpoint(&name).await?.unwrap_or_default();
     let value = bytes::Bytes::from(append(&stored, latest, is_scheduled)?);
-    if let Some(version) = frontier.swap_checkpoint(&name, 0, Some(value.clone())).await? {
-        frontier.swap_checkpoint(&name, version, Some(value)).await?;
-    }
-    Ok(())
+    Ok(frontier.set_checkpoint(&name, value).await?)
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! [Reconciliation](dolomedes_raft::command::reconcile): at the end of a pass, decides which items are gone, repairs keys that the
-//! wrong page has won, and looks for drift. This file decides when, `pass` does the I/O, and [`dolomedes_recrawl`] decides what.
+//! wrong page has won, audits each site and publishes it. This file decides when, `pass` does the I/O, and [`dolomedes_recrawl`] decides what.
 
 pub(crate) mod history;
 mod pass;
-pub(crate) mod tables;
+pub(crate) mod publisher;
+mod tables;
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -57,8 +58,7 @@ pub(crate) struct Reconciler {
     pub links: Arc<LinkRules>,
     pub extractor: Arc<Extractor>,
     pub reporter: Reporter,
-    /// Present if a sink has tables of current items.
-    pub tables: Option<tables::Tables>,
+    pub output: publisher::Output,
 }
 
 impl Reconciler {

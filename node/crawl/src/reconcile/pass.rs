@@ -1,5 +1,7 @@
 //! One reconciliation: scans the pages and the keys, and carries out what the cores decide.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 use anyhow::{Context as _, bail};
 use dolomedes_items::Missed;
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
@@ -10,11 +12,11 @@ use dolomedes_raft::command::{
     rounds::Fingerprint,
     shortfalls::Account,
 };
-use dolomedes_recrawl::{Baseline, Census, MAX_ENTRIES, Message, Pass, Review, Roots, Walk};
+use dolomedes_recrawl::{Audit, Baseline, Census, MAX_ENTRIES, Message, Pass, Review, Roots, Walk};
 use prost::Message as _;
 
-use super::{Order, Orders, Reconciler, history};
-use crate::{frontier::Frontier, model::shortfall::Kind, stages::s7_commit::Finished};
+use super::{Order, Orders, Reconciler, history, publisher::Publisher, tables::Tables};
+use crate::{frontier::Frontier, model::shortfall::Kind, publication::files, stages::s7_commit::Finished};
 
 struct Scanner<'a> {
     own: &'a Reconciler,
@@ -23,6 +25,8 @@ struct Scanner<'a> {
     head: Frontier,
     /// In the order of `pass.shards`.
     shards: Vec<Frontier>,
+    /// The highest version of a key so far. It may be ahead of the log time.
+    version: AtomicU64,
 }
 
 async fn read(frontier: &Frontier, rows: Rows, after: Option<Fingerprint>) -> anyhow::Result<Surveyed> {
@@ -44,18 +48,23 @@ pub(super) async fn run(
     let last = read(&head, Rows::Baseline, None).await?;
     // Without a baseline, only one round goes uncompared.
     let mut baseline = Baseline::decode(last.baseline).unwrap_or_default();
+    let (publisher, publication) = Publisher::begin(own).await?;
     let pass = &Pass {
         rules,
         head: last.status,
         shards: &statuses,
         every_ms: own.run.every_ms,
+        longest_ms: own.run.schedule().map(|schedule| schedule.max_ms),
+        now_ms: began_ms,
+        publication: &publication,
         accepts_gone: own.run.accept_gone,
         drops_excluded: own.run.drop_excluded,
         has_peers: own.frontier.crawlers() > 1,
         loss_round: baseline.unrepaired(own.loss_round, last.status.round),
         is_retired: &|url| own.links.retired.covers_text(url),
     };
-    let scanner = Scanner { own, orders, pass, head, shards: own.frontier.with_siblings() };
+    let scanner =
+        Scanner { own, orders, pass, head, shards: own.frontier.with_siblings(), version: 0.into() };
 
     let mut obstacle = None;
     if has_ended && statuses.iter().any(|status| status.has_deferred) {
@@ -66,10 +75,11 @@ pub(super) async fn run(
     }
 
     let Some(census) = scanner.census(has_ended).await? else {
-        let cause = format!("the job has over {MAX_ENTRIES} pages and items, so none is marked as gone");
+        let cause =
+            format!("the job has over {MAX_ENTRIES} pages and items, so none is audited or marked as gone");
         let mut account = Account::default();
         account.add(1, Kind::Unreconciled.at("", &cause));
-        return scanner.conclude(account, &baseline).await;
+        return scanner.publish(publisher, Audit::skipped(), account, &baseline, false).await;
     };
     let (has_rows, is_idle) = (census.keeps_pages, census.has_ended && !pass.is_scheduled());
     let mut review = Review::new(pass, census, obstacle);
@@ -94,11 +104,8 @@ pub(super) async fn run(
         let round = history::Round { round: pass.head.round, at_ms: wall_ms(), rules: review.counts() };
         history::record(&scanner.head, &own.reporter.job, round, pass.is_scheduled()).await?;
     }
-    let mut shortfalls = review.into_shortfalls();
-    if let Some(tables) = &own.tables {
-        Box::pin(tables.heal(own, began_ms, is_idle, &mut shortfalls)).await?;
-    }
-    scanner.conclude(shortfalls, &baseline).await
+    let (audit, shortfalls) = review.into_result();
+    scanner.publish(publisher, audit, shortfalls, &baseline, is_idle).await
 }
 
 impl Scanner<'_> {
@@ -149,6 +156,7 @@ impl Scanner<'_> {
     /// The keys behind `after`, which moves on. `None` at the end.
     async fn next_keys(&self, after: &mut Option<Fingerprint>) -> anyhow::Result<Option<Vec<KeyEntry>>> {
         let keys = read(&self.head, Rows::Keys, *after).await?.keys;
+        self.version.fetch_max(keys.iter().map(|entry| entry.row.version).max().unwrap_or(0), Relaxed);
         *after = keys.last().map(|entry| entry.key);
         Ok(after.map(|_| keys))
     }
@@ -238,6 +246,7 @@ impl Scanner<'_> {
         let mut lines = Vec::new();
         for ((item, entry), verdict) in gone.iter().zip(self.edit_keys(all(Edit::Gone(batch))).await?) {
             if verdict.granted {
+                self.version.fetch_max(verdict.version, Relaxed);
                 item.append_to(
                     &mut lines,
                     &entry.row.url,
@@ -257,8 +266,40 @@ impl Scanner<'_> {
         self.edit_keys(all(Edit::Written(()))).await.map(drop)
     }
 
+    /// Moves the marks of the sites that have passed, and brings the tables of the sinks up to them. `is_idle`: no page has been
+    /// in flight since the pass began.
+    async fn publish(
+        &self,
+        publisher: Publisher<'_>,
+        audit: Audit,
+        mut shortfalls: Account,
+        baseline: &Baseline,
+        is_idle: bool,
+    ) -> anyhow::Result<()> {
+        let (own, pass) = (self.own, self.pass);
+        let sites = if own.frontier.has_audits() { audit.short_sites() } else { Vec::new() };
+        let upto = pass.shards.iter().map(|status| status.now).fold(self.version.load(Relaxed), u64::max);
+        let Some(next) = publisher.store(audit.publish(pass.publication, upto, wall_ms())).await? else {
+            // The queues are not reconciled, so another pass follows.
+            return Ok(());
+        };
+
+        let mut needs_earlier = next.sites.values().any(|site| site.keeps_earlier);
+        drop(next);
+        if let Some(healer) = own.output.sinks.healer() {
+            Box::pin(Tables(healer).heal(own, pass.now_ms, is_idle, &mut shortfalls)).await?;
+            needs_earlier |= shortfalls.count() > 0 || own.frontier.info(own.queue).await?.counters.dead > 0;
+        }
+        if !needs_earlier && matches!(own.frontier, Frontier::Embedded(_)) {
+            files::forget_earlier(&own.output.dir)?;
+        }
+
+        sites.into_iter().for_each(|site| shortfalls.add(1, site));
+        self.conclude(shortfalls, baseline).await
+    }
+
     async fn conclude(&self, shortfalls: Account, baseline: &Baseline) -> anyhow::Result<()> {
-        for total in &shortfalls.totals {
+        for total in shortfalls.totals.iter().filter(|total| total.example.is_loss()) {
             // A scheduled run has no summary, and ignored pagination is a mistake in the rules.
             if self.pass.is_scheduled() || total.example.kind == Kind::Pagination.name() {
                 self.own.reporter.warn("items", format!("{}; {}", total.example.cause, total.example.remedy));

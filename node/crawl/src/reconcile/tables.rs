@@ -1,14 +1,11 @@
 //! The last step of a reconciliation: makes the tables of the sinks equal to the current items.
 
-use std::{fs::File, path::PathBuf, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use dolomedes_items::{FILE, GONE_FILE};
 use dolomedes_raft::command::shortfalls::Account;
-use dolomedes_sink::sink::{
-    Outputs,
-    heal::{Healer, ItemLines, Repairs},
-};
+use dolomedes_results::ItemLog;
+use dolomedes_sink::sink::heal::{Healer, ItemLines, Repairs};
 use tokio::time::{Instant, sleep};
 
 use super::Reconciler;
@@ -20,11 +17,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// While a crawl goes on, a row of this age may be from a line that the comparison has not seen.
 const MARGIN_MS: u64 = 60 * 60 * 1_000;
 
-pub(crate) struct Tables {
-    pub healer: Healer,
-    pub outputs: Arc<Outputs>,
-    pub out: PathBuf,
-}
+pub(super) struct Tables(pub Healer);
 
 impl Tables {
     /// `is_idle`: no page has been in flight since `began_ms`.
@@ -35,10 +28,10 @@ impl Tables {
         is_idle: bool,
         account: &mut Account,
     ) -> anyhow::Result<()> {
-        self.outputs.progress.flush();
+        own.output.sinks.progress.flush();
         let reporter = &own.reporter;
         let lines = match &own.frontier {
-            Frontier::Embedded(_) => self.own_lines(own).await,
+            Frontier::Embedded(_) => Self::own_lines(own).await,
             Frontier::Cluster(shared) => {
                 shared.items.clone().context("this node cannot read the job's items")?(reporter.job.clone())
                     .await
@@ -47,9 +40,10 @@ impl Tables {
         let is_whole = lines.as_ref().is_ok_and(|lines| lines.is_whole);
         let settled_ms = if is_idle { began_ms } else { began_ms.saturating_sub(MARGIN_MS) };
         let counters = own.frontier.info(own.queue).await?.counters;
-        let has_all_pages = counters.dead == 0 && (counters.ready == 0 || !is_idle);
+        let has_items = account.totals.iter().all(|total| total.example.kind != Kind::ItemCount.name());
+        let has_all_pages = has_items && counters.dead == 0 && (counters.ready == 0 || !is_idle);
         let healed = match lines {
-            Ok(lines) => self.healer.run(lines, began_ms, settled_ms, has_all_pages).await,
+            Ok(lines) => self.0.run(lines, began_ms, settled_ms, has_all_pages).await,
             Err(error) => Err(error),
         };
         let all = healed.unwrap_or_else(|error| {
@@ -90,11 +84,11 @@ impl Tables {
     }
 
     /// The files of an embedded crawl, once they and the sinks have every record.
-    async fn own_lines(&self, own: &Reconciler) -> anyhow::Result<ItemLines> {
+    async fn own_lines(own: &Reconciler) -> anyhow::Result<ItemLines> {
         let last = own.frontier.judged_upto(own.worker).await?.unwrap_or(0);
         let started = Instant::now();
-        while self.outputs.progress.released() < last {
-            let outputs = self.outputs.clone();
+        while own.output.sinks.progress.released() < last {
+            let outputs = own.output.sinks.clone();
             tokio::task::spawn_blocking(move || outputs.flush()).await??;
             if own.run.every_ms.is_some() && started.elapsed() > WAIT_TIMEOUT {
                 bail!("a sink is behind");
@@ -102,16 +96,8 @@ impl Tables {
             sleep(POLL).await;
         }
 
-        let mut files = Vec::new();
-        for name in [FILE, GONE_FILE] {
-            let path = self.out.join(name);
-            if name == FILE || path.exists() {
-                files.push((
-                    name.to_owned(),
-                    File::open(&path).with_context(|| format!("cannot read {name}"))?,
-                ));
-            }
-        }
-        Ok(ItemLines { files, is_whole: true })
+        let out = own.output.dir.clone();
+        let log = tokio::task::spawn_blocking(move || ItemLog::open(&out)).await??;
+        Ok(ItemLines { log: log.context("the output has no items.jsonl")?, is_whole: true })
     }
 }

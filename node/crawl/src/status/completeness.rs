@@ -1,14 +1,16 @@
 //! Whether a result is complete, as every command and API shows it. A core.
 
 use dolomedes_netproto::wire::v1;
-use dolomedes_raft::command::shortfalls::{Account, NOT_FOLLOWED, NOT_OFFERED, Shortfall, Total};
+use dolomedes_raft::command::shortfalls::{Account, NOT_FOLLOWED, NOT_OFFERED, OF_SITE, Shortfall, Total};
 use serde::Serialize;
 
+pub use crate::model::shortfall::{BUDGET_REACHED, NOTHING_REACHED, SINK_REJECTED, stops_at_budget};
 use crate::model::shortfall::{Kind, needs_round};
-pub use crate::model::shortfall::{NOTHING_REACHED, SINK_REJECTED};
 
 /// Kinds that the text form lists.
 const MAX_SHOWN: usize = 5;
+/// Sites that it lists.
+const MAX_SITES: usize = 20;
 
 /// How far a crawl has come.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,7 +74,22 @@ fn shown(Total { count, example }: Total) -> v1::Shortfall {
 
 /// The verdict on a crawl with this account.
 pub fn of(mut account: Account, progress: Progress) -> v1::ShortfallList {
+    let mut sites = Vec::new();
+    for Total { example: Shortfall { kind, url, cause, .. }, .. } in &account.totals {
+        if let Some((state, site)) = kind.strip_prefix(OF_SITE).and_then(|rest| rest.split_once(' ')) {
+            sites.push(v1::SiteShortfall {
+                site: site.into(),
+                state: state.into(),
+                url: url.clone(),
+                cause: cause.clone(),
+            });
+        }
+    }
     account.totals.retain(|total| total.example.is_loss());
+    if account.totals.is_empty() {
+        sites.clear();
+    }
+
     // No single URL has a shortfall if, say, robots.txt now disallows them all.
     if progress == Progress::ReachedNothing && account.totals.is_empty() {
         account.add(
@@ -86,7 +103,13 @@ pub fn of(mut account: Account, progress: Progress) -> v1::ShortfallList {
         Progress::Ended | Progress::ReachedNothing => Some(account.totals.is_empty()),
         Progress::Stopped => Some(false),
     };
-    v1::ShortfallList { complete, shortfalls: account.totals.into_iter().map(shown).collect() }
+    v1::ShortfallList { complete, shortfalls: account.totals.into_iter().map(shown).collect(), sites }
+}
+
+/// Adds shortfalls that were found after the verdict.
+pub fn add(verdict: &mut v1::ShortfallList, count: u64, example: Shortfall) {
+    verdict.complete = Some(false);
+    verdict.shortfalls.push(shown(Total { count, example }));
 }
 
 /// The verdict and the top causes, each line preceded by a line feed. `job` is the name of a cluster's job.
@@ -126,6 +149,15 @@ pub fn text_with(list: &v1::ShortfallList, omissions: &Omissions, retry: &str, r
     }
     if list.shortfalls.len() > MAX_SHOWN {
         text += "\n  --json lists the other kinds";
+    }
+    for v1::SiteShortfall { site, state, cause, .. } in list.sites.iter().take(MAX_SITES) {
+        text += &match state.as_str() {
+            "held" => format!("\n  {site} is held, and keeps its last good rows: {cause}"),
+            _ => format!("\n  {site} is incomplete: {cause}"),
+        };
+    }
+    if list.sites.len() > MAX_SITES {
+        text += "\n  `sites` lists the other sites";
     }
     for v1::Shortfall { kind, url, cause, remedy, .. } in
         omissions.not_followed.iter().chain(&omissions.not_offered)

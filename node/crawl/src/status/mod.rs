@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod blocked;
+pub mod budget;
 pub mod completeness;
 pub(crate) mod control;
 mod dead_seeds;

@@ -234,7 +234,7 @@ impl FullSummary<'_> {
             writeln!(f, "  {}", items::describe(name, counts))?;
         }
         if !summary.rules.is_empty() {
-            writeln!(f, "  items: {}", summary.out.join(items::FILE).display())?;
+            writeln!(f, "  items: {}", summary.out.join(dolomedes_results::ITEMS_FILE).display())?;
         }
         write!(f, "  records: {}", summary.out.join("pages.jsonl").display())
     }

@@ -14,7 +14,6 @@ pub enum Omission {
     Trap,
     Action,
     ScriptPager,
-    MovedSeed,
     SignInPage,
     Restricted,
     HttpsTwin,
@@ -39,11 +38,6 @@ impl Omission {
                 "script_pagers",
                 "the pager needs a script",
                 "click it with --render always --render-step, or add the later pages as seeds",
-            ],
-            Self::MovedSeed => [
-                "moved_seeds",
-                "the seed redirects to another site",
-                "add its target as a seed, or pass --follow-moved-seeds",
             ],
             Self::SignInPage => {
                 ["sign_in_pages", "it only asks for a login", "give the crawl a login if you have one"]
@@ -70,7 +64,7 @@ impl Omission {
 
     /// Whether the crawler has decided so, rather than the site.
     pub fn is_guess(self) -> bool {
-        matches!(self, Self::Trap | Self::Action | Self::ScriptPager | Self::MovedSeed)
+        matches!(self, Self::Trap | Self::Action | Self::ScriptPager)
     }
 
     /// Its kind in the account.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use dolomedes_fetch::{Cut, FailureKind};
 pub use dolomedes_machine::command::shortfalls::Shortfall;
+use dolomedes_netproto::wire::v1::ShortfallList;
 
 use super::{
     cause,
@@ -14,6 +15,8 @@ use super::{
 pub const NOTHING_REACHED: &str = "nothing_reached";
 /// The name of [`Kind::Sink`].
 pub const SINK_REJECTED: &str = "sink_rejected";
+/// The name of [`Kind::Budget`].
+pub const BUDGET_REACHED: &str = "budget_reached";
 const MAX_CAUSE_BYTES: usize = 500;
 const MAX_URL_BYTES: usize = 8 << 10;
 const INSPECT: &str = "inspect it with `dolomedes fetch`";
@@ -31,6 +34,18 @@ pub enum Kind {
     Withheld,
     /// A page's `nofollow` has stopped a link that only a rule leads along.
     Nofollow,
+    /// A seed redirects to a site outside the scope.
+    MovedSeed,
+    /// Only a script leads to the further pages of a listing.
+    ScriptPager,
+    /// Links count as one, because the parameter in which they differ looks like a session id.
+    SessionIds,
+    /// A site has given its items under two names.
+    Twins,
+    /// Rows without a key are left over from requests that no page makes any more.
+    Stranded,
+    /// An option or a sink applies only to the pages from some point on.
+    AddedLater,
     /// A sitemap is unreadable, in whole or in part.
     Sitemap,
     /// The browser's page may lack content.
@@ -59,6 +74,12 @@ pub enum Kind {
     ItemCount,
     /// Too few items have a value in a field.
     FieldEmpty,
+    /// Pages of a site have shortfalls of their own. Only the list of sites has this kind.
+    Unread,
+    /// A field has values, but they cannot be right.
+    Implausible,
+    /// An item was dropped, because a different one has its key.
+    KeyShared,
     /// Items are missing, but may be on a page that has failed.
     GoneUnconfirmed,
     /// Most items of a rule have vanished.
@@ -75,12 +96,20 @@ pub enum Kind {
     Unstable,
     /// robots.txt has begun to disallow pages with items.
     Disallowed,
+    /// The user has excluded pages with items, or removed their site.
+    Excluded,
     /// Pages were read with other rules than the current ones.
     OldRules,
     /// A database refuses the rows that would make its table equal to the items.
     TableDiffers,
     /// It could not be compared with them.
     TableUnchecked,
+    /// The format of a saved table has cut cells.
+    CellsCut,
+    /// A budget has ended the round.
+    Budget,
+    /// The same after an earlier round has ended within that budget.
+    BudgetOutgrown,
     /// A later round has not got a single page.
     NothingReached,
     /// No node that answers has a copy of some records.
@@ -104,6 +133,12 @@ impl Kind {
             Self::OutOfScope => "request_out_of_scope",
             Self::Withheld => "pages_withheld",
             Self::Nofollow => "rule_links_forbidden",
+            Self::MovedSeed => "moved_seeds",
+            Self::ScriptPager => "script_pagers",
+            Self::SessionIds => "links_merged",
+            Self::Twins => "twin_rows",
+            Self::Stranded => "rows_left_over",
+            Self::AddedLater => "added_later",
             Self::Sitemap => "sitemap_unreadable",
             Self::Rendering => "render_incomplete",
             Self::Extraction => "extraction",
@@ -118,6 +153,12 @@ impl Kind {
             Self::Pagination => "pagination_ignored",
             Self::ItemCount => "item_count",
             Self::FieldEmpty => "field_empty",
+            Self::Unread => "pages_unread",
+            Self::Implausible => "values_implausible",
+            Self::KeyShared => "key_shared",
+            Self::CellsCut => "cells_cut",
+            Self::Budget => BUDGET_REACHED,
+            Self::BudgetOutgrown => "budget_outgrown",
             Self::GoneUnconfirmed => "gone_unconfirmed",
             Self::GoneHeld => "gone_held",
             Self::Unreconciled => "items_unreconciled",
@@ -129,6 +170,7 @@ impl Kind {
             Self::OldRules => "rules_outdated",
             Self::Unstable => "listing_unstable",
             Self::Disallowed => "items_disallowed",
+            Self::Excluded => "items_excluded",
             Self::NothingReached => NOTHING_REACHED,
             Self::RecordsUnavailable => "records_unavailable",
             Self::RecordsDamaged => "records_damaged",
@@ -146,6 +188,16 @@ impl Kind {
             Self::Nofollow => {
                 "if the site is yours, start over with --ignore-robots --fresh (or else drop the rule's link)"
             }
+            Self::MovedSeed => "make its target the seed, or start over with --follow-moved-seeds --fresh",
+            Self::ScriptPager => {
+                "click it with --render always --render-step, or have a rule request the later pages"
+            }
+            Self::SessionIds => "start over with --keep-tracking --fresh (or --exclude those links)",
+            Self::Twins => "start over with --fold-twins --fresh",
+            Self::Stranded => {
+                "give the rule a `key`, and start over with --fresh (for a job, submit it again)"
+            }
+            Self::AddedLater => "run a round with --refresh, which reads every page again",
             Self::Sitemap => "have the site repair it (a new crawl can use seeds and --no-sitemaps)",
             Self::Rendering => "inspect it with `dolomedes fetch --render always`",
             Self::Extraction => "inspect it with `dolomedes fetch --body` (or --exclude it)",
@@ -169,11 +221,20 @@ impl Kind {
             Self::FieldEmpty => {
                 "check the field with `dolomedes rules try` (`rules repair` follows a redesign), or set the rule's `expect.filled` (0 for an optional field)"
             }
+            Self::Implausible => {
+                "look at the round with `sites --show`, and repair the rule or accept the round with `sites --accept`"
+            }
+            Self::Unread => "ask `dolomedes why` or `job why` about that page",
+            Self::KeyShared => {
+                "give the rule a `key` that tells these items apart, such as with the URL in it"
+            }
+            Self::CellsCut => "save the table as JSON, Parquet or SQLite, or as CSV with `items --exact`",
+            Self::Budget | Self::BudgetOutgrown => "raise the budget to get the rest",
             Self::GoneUnconfirmed => {
                 "wait until that page works again, or pass --accept-gone if it is meant to stay so"
             }
             Self::GoneHeld => {
-                "check the rule; if the items are really gone, run a round with --accept-gone (for a job, `job update`)"
+                "check the rule; if the items are really gone, accept that with `sites --accept`, or for all sites with --accept-gone"
             }
             Self::Unreconciled => "leave out fields that change at each request, or divide the job",
             Self::Duplicated => "give the rule a `key`, which drops duplicates, and submit the job again",
@@ -192,6 +253,7 @@ impl Kind {
             Self::Disallowed => {
                 "ask the site's owner for access, or pass --accept-gone to delete those items"
             }
+            Self::Excluded => "pass --drop-excluded to remove those rows",
             Self::NothingReached => {
                 "ask `dolomedes why` or `job why` about a seed, which robots.txt may now disallow"
             }
@@ -216,8 +278,22 @@ impl Kind {
 
 /// Whether a shortfall of this kind needs a further round after its remedy. The remedies of the others say what to run.
 pub fn needs_round(kind: &str) -> bool {
-    let others = [Kind::GoneHeld, Kind::OldRules, Kind::Duplicated];
+    let others = [
+        Kind::GoneHeld,
+        Kind::Implausible,
+        Kind::OldRules,
+        Kind::Duplicated,
+        Kind::MovedSeed,
+        Kind::SessionIds,
+        Kind::Twins,
+        Kind::Stranded,
+    ];
     !others.iter().any(|other| other.name() == kind)
+}
+
+/// Whether a result lacks only what the user's own budget leaves out. That is no reason for an alarm.
+pub fn stops_at_budget(verdict: &ShortfallList) -> bool {
+    matches!(&verdict.shortfalls[..], [only] if only.kind == BUDGET_REACHED)
 }
 
 /// An entry of the account, within its size limit.

@@ -10,6 +10,7 @@ pub(super) mod rounds;
 mod seeds;
 pub(super) mod shards;
 mod shortfalls;
+mod sites;
 mod times;
 
 use std::time::Duration;
@@ -336,6 +337,9 @@ async fn create(
     if (spec.options.sign || !spec.options.sink.is_empty()) && stored.is_none() {
         service.0.supervisor.policy.admit(&request.name, &spec.options).map_err(forbidden)?;
         check_sinks(&config, &spec).await?;
+    }
+    if service.0.node.cluster_version() >= dolomedes_raft::version::SITES_VERSION {
+        spec.history.first_site = Some(dolomedes_crawl::crawl::first_site(&config));
     }
     spec.created_ms = Some(dolomedes_options::clock::wall_ms());
     let bytes = spec.bytes().map_err(|error| Status::internal(format!("{error:#}")))?;

@@ -182,12 +182,18 @@ impl ProblemService {
 fn round_gauges(samples: &mut Samples, timetable: &crate::timetable::Timetable) {
     for watch in timetable.watches() {
         let label = [KeyValue::new("crawl_job", watch.job.clone())];
-        if let Some(is_incomplete) = watch.is_incomplete {
+        if let Some(verdict) = watch.verdict {
             samples.gauge(
                 "crawler_round_incomplete",
                 "1 if the last round has a shortfall",
                 &label,
-                is_incomplete.into(),
+                verdict.is_incomplete.into(),
+            );
+            samples.gauge(
+                "crawler_site_held_seconds",
+                "The age of the oldest hold of a site, or 0",
+                &label,
+                verdict.held_since_ms.map_or(0.0, |since| wall_ms().saturating_sub(since) as f64 / 1_000.0),
             );
         }
         samples.gauge(

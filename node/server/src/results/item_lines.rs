@@ -7,7 +7,8 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use dolomedes_items::{FILE, GONE_FILE};
+use dolomedes_crawl::publication::checkpoints;
+use dolomedes_results::{GONE_FILE, ITEMS_FILE, ItemLog, Lines, publication::Publication};
 use dolomedes_sink::{part::OUT, sink::heal::ItemLines};
 use tokio::time::{Instant, sleep};
 
@@ -24,11 +25,12 @@ impl Store {
     /// Waits until the files and the remote sinks have every record that is committed now.
     pub(crate) async fn item_lines(self: Arc<Self>, job: String) -> anyhow::Result<ItemLines> {
         let copies = self.copies();
+        let publication = self.publication(&job).await?;
         let results = self.results_of(&job).await?;
         let parts = settled_parts(&copies, &job).await?;
 
         let mut file = BufWriter::new(tempfile::tempfile_in(&self.dir)?);
-        for name in [FILE, GONE_FILE] {
+        for name in [ITEMS_FILE, GONE_FILE] {
             for part in parts.iter().filter(|part| !part.is_void()) {
                 if let Some(gap) = part.gap(true) {
                     bail!(gap);
@@ -41,7 +43,14 @@ impl Store {
 
         let records = parts.iter().map(|part| part.best().records).fold(0, u64::saturating_add);
         let is_whole = records >= results && !parts.iter().any(View::is_void);
-        Ok(ItemLines { files: vec![(job, file.into_inner()?)], is_whole })
+        let lines = Lines::of([(job, file.into_inner()?)])?;
+        Ok(ItemLines { log: ItemLog { publication, ..lines.into() }, is_whole })
+    }
+
+    /// That of a job, if it has had an audit.
+    pub(crate) async fn publication(&self, job: &str) -> anyhow::Result<Option<Publication>> {
+        let get = |name: String| async move { Ok(self.node.checkpoint(&name).await?.unwrap_or_default()) };
+        checkpoints::read(job, get).await
     }
 
     /// The records that a job has committed in all its rounds.

@@ -121,9 +121,9 @@ impl Store {
 
 fn file_name(kind: v1::ResultKind, is_gone: bool) -> &'static str {
     match kind {
-        _ if is_gone => dolomedes_items::GONE_FILE,
+        _ if is_gone => dolomedes_results::GONE_FILE,
         v1::ResultKind::Pages => "pages.jsonl",
-        v1::ResultKind::Items => dolomedes_items::FILE,
+        v1::ResultKind::Items => dolomedes_results::ITEMS_FILE,
     }
 }
 

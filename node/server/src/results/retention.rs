@@ -66,7 +66,8 @@ impl Store {
             );
             readers.push(best);
         }
-        Plan::make(&mut readers, own, policy, warc_size, &self.dir).await
+        let publication = self.publication(job).await?;
+        Plan::make(&mut readers, own, policy, publication.as_ref(), warc_size, &self.dir).await
     }
 
     /// Runs until it is dropped.

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use dolomedes_crawl::status::completeness::{self, Omissions, Progress};
+use dolomedes_crawl::status::{
+    budget,
+    completeness::{self, Omissions, Progress},
+};
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
     cluster::ClusterNode,
@@ -43,6 +46,10 @@ pub async fn of_job(store: &Arc<Store>, info: &QueueInfo) -> Result<v1::Shortfal
             || settings.await.map_err(failed)?.is_some_and(|it| it.every_ms.is_some()))
     {
         store.audit(&name).await?.report(&mut account);
+    }
+    if !name.is_shard() && progress == Progress::Ended && budget::is_reached(info) {
+        let frontier = store.jobs.frontier(node.group_of(&info.name), info.name.clone());
+        account.add(1, budget::shortfall(&frontier, &name, info).await.map_err(failed)?);
     }
     Ok(completeness::of(account, progress))
 }

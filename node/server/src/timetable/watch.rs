@@ -10,11 +10,19 @@ use super::record::Observed;
 /// How often the results of a job that does not change are checked again. A node may have gone down since.
 const CHECK_INTERVAL: Duration = Duration::from_secs(45);
 
+/// What the alerts need to know about a round.
+#[derive(Clone, Copy)]
+pub(crate) struct Verdict {
+    pub is_incomplete: bool,
+    /// When the oldest hold of a site began, in Unix milliseconds.
+    pub held_since_ms: Option<u64>,
+}
+
 #[derive(Clone)]
 pub(crate) struct RoundWatch {
     pub job: String,
     /// The verdict on the last round that has ended.
-    pub is_incomplete: Option<bool>,
+    pub verdict: Option<Verdict>,
     /// Whether a scheduled round is due and has not started, or was skipped.
     pub is_late: bool,
     last: Observed,
@@ -27,7 +35,7 @@ impl RoundWatch {
     pub(super) fn new(job: &str, last: Observed, now: Instant) -> Self {
         Self {
             job: job.to_owned(),
-            is_incomplete: None,
+            verdict: None,
             is_late: false,
             last,
             moved_at: now,
@@ -51,7 +59,7 @@ impl RoundWatch {
             self.checked_at.take_if(|_| !is_continuous);
         }
         if job.state == QueueState::Cancelled {
-            self.is_incomplete = None;
+            self.verdict = None;
             return false;
         }
 

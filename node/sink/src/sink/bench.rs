@@ -69,6 +69,7 @@ pub async fn measure(mut sinks: SinkConfig, rows: u64, dir: &Path) -> anyhow::Re
         node: None,
         out: dir.into(),
         catalog: Catalog::new(dir),
+        is_staged: false,
     };
     let offset = Offset { path: Offset::path(dir, &spec), state: State::default() };
     let destination = spec.target.open(&stream, &offset, &[])?;

@@ -1,16 +1,15 @@
-//! Compares the tables of the sinks with a job's current items, and repairs them.
+//! Gives the tables of the sinks what an audit has published, compares them with the current items, and repairs them.
 //!
 //! An offset cannot show that a table was edited or restored.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    fs::File,
     time::Duration,
 };
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use dolomedes_results::{CurrentItems, Item, Lines};
+use dolomedes_results::{CurrentItems, Item, ItemLog};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -24,8 +23,8 @@ const ATTEMPTS: u64 = 3;
 
 /// All item lines of a job, with those that say `gone`.
 pub struct ItemLines {
-    /// Each with its name.
-    pub files: Vec<(String, File)>,
+    /// With the publication that the tables should show.
+    pub log: ItemLog,
     /// Whether no record has been lost. Otherwise a row that they lack may be right.
     pub is_whole: bool,
 }
@@ -74,7 +73,7 @@ pub(super) struct Block {
     pub tables: Vec<Table>,
     /// The ids of current items that have no row here, because this node does not know their rules.
     pub untyped: Vec<String>,
-    /// The `gone` lines, each with its rule. A later line may have brought the item back.
+    /// The `gone` lines and those from before `--fresh`, each with its rule. A later line may have brought the item back.
     pub gone: Vec<(String, Bytes)>,
 }
 
@@ -86,33 +85,41 @@ pub(super) struct Position {
 }
 
 impl Truth<'_> {
-    /// The next lines whose ids are wanted; `None` at the end.
+    /// Whether the last round has published this line, which the delivery of records has then left out.
+    pub(super) fn is_news(&self, item: &Item<'_>) -> bool {
+        self.items.log.publication.as_ref().is_some_and(|publication| !publication.is_settled(item))
+    }
+
+    /// The next lines that are wanted; `None` at the end.
     pub(super) fn next_block(
         &self,
         position: &mut Position,
-        is_wanted: impl Fn(&str) -> bool,
+        mut is_wanted: impl FnMut(&Item<'_>) -> bool,
     ) -> anyhow::Result<Option<Block>> {
         let gone = memchr::memmem::Finder::new(br#""change":"gone""#);
         let mut block = Block::default();
         let mut tables = BTreeMap::new();
-        let mut reader = self.items.lines.from(position.place);
+        let mut reader = self.items.log.lines.from(position.place);
         let first = position.number;
         while reader.place() < position.place + BLOCK_BYTES
             && let Some(line) = reader.next_line()?
         {
             let is_current = self.items.has(position.number);
             position.number += 1;
-            if !is_current && gone.find(line.text).is_none() {
+            let is_earlier = line.place < self.items.log.earlier_bytes;
+            if !is_current && !is_earlier && gone.find(line.text).is_none() {
                 continue;
             }
             let item = Item::parse(line.text)?;
-            if !is_wanted(&item.id) {
+            if !is_wanted(&item) {
                 continue;
             }
 
+            let is_visible = self.items.log.standing(line.place, &item).is_visible();
             let line = Bytes::copy_from_slice(line.text);
             if !is_current {
-                block.gone.extend(item.is_gone().then(|| (item.rule.into_owned(), line)));
+                let is_removal = if is_earlier { self.has_all_pages } else { item.is_gone() && is_visible };
+                block.gone.extend(is_removal.then(|| (item.rule.into_owned(), line)));
                 continue;
             }
             let Item { id, rule, rules_version, .. } = &item;
@@ -172,7 +179,7 @@ impl Healer {
         settled_ms: u64,
         has_all_pages: bool,
     ) -> anyhow::Result<Vec<Repairs>> {
-        let items = &CurrentItems::read(Lines::of(lines.files)?, &mut |_| {})?;
+        let items = &CurrentItems::read(lines.log, &mut |_| {})?;
         let mut all = Vec::new();
         for (spec, stream) in &self.sinks {
             let truth = Truth {

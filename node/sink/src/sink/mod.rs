@@ -25,7 +25,7 @@ mod warc;
 use std::path::PathBuf;
 
 pub use checksums::{Checksums, committed_files};
-pub use export::{Export, Format, Rows};
+pub use export::{Altered, Export, Format, Rows};
 pub use files::added::save_added_rows;
 pub use files::append::files_below;
 pub use files::committed::CommittedOffsets;

@@ -38,6 +38,8 @@ pub struct Origin {
     pub spool: PathBuf,
     /// In a cluster.
     pub checksums: Option<Checksums>,
+    /// Whether readers still see rows from before `--fresh`.
+    pub keeps_earlier: bool,
 }
 
 /// The thread of a pipeline, and what stops it.
@@ -132,6 +134,7 @@ impl Outputs {
             node: origin.node.clone(),
             out: settings.out.to_owned(),
             catalog: Catalog::new(file_offsets.dir()),
+            is_staged: origin.keeps_earlier,
         };
         let mut pipelines = vec![Pipeline {
             intake: INTAKE,
@@ -202,6 +205,11 @@ impl Outputs {
     pub fn flush(&self) -> anyhow::Result<()> {
         self.progress.sync_files()?;
         self.failure().map_or(Ok(()), Err)
+    }
+
+    /// The last record that the default files have.
+    pub fn in_files(&self) -> u64 {
+        self.progress.lock().sinks[FILES].committed
     }
 
     /// The totals of the records in the default files.

@@ -37,13 +37,12 @@ impl Ended {
         self.watch.completeness().complete == Some(true)
     }
 
-    pub(in crate::cli) fn exit(&self, is_strict: bool) -> Exit {
+    /// The exit of a crawl that was stopped, or has got nothing.
+    pub(in crate::cli) fn failure(&self) -> Option<Exit> {
         match (self.summary.end, self.signal) {
-            (End::Stopped, Some(number)) => Exit::Stopped(number),
-            (End::Stopped, None) => Exit::Failed,
-            _ if self.summary.no_seed_reached() || self.summary.login_refused() => Exit::Failed,
-            _ if is_strict && !self.is_complete() => Exit::Incomplete,
-            _ => Exit::Done,
+            (End::Stopped, Some(number)) => Some(Exit::Stopped(number)),
+            (End::Stopped, None) => Some(Exit::Failed),
+            _ => (self.summary.no_seed_reached() || self.summary.login_refused()).then_some(Exit::Failed),
         }
     }
 }

@@ -11,7 +11,7 @@ use dolomedes_telemetry::notice;
 
 use super::running::Ended;
 use crate::cli::{
-    Exit, Usage, items,
+    Usage, items,
     progress::counter,
     table::{self, check_not_input},
 };
@@ -36,22 +36,23 @@ impl Save {
         Ok(Self { path, format, rules })
     }
 
-    pub(super) fn write(&self, ended: &Ended) -> anyhow::Result<()> {
+    /// Returns the number of cells that the format has cut.
+    pub(super) fn write(&self, ended: &Ended) -> anyhow::Result<u64> {
         let (out, shown) = (&ended.summary.out, self.path.display());
-        if ended.exit(false) != Exit::Done || ended.summary.ok == 0 {
+        if ended.failure().is_some() || ended.summary.ok == 0 {
             notice!("warning: `{shown}` is not written, because the crawl has stopped or failed");
-            return Ok(());
+            return Ok(0);
         }
         let (items, noun) = if self.rules.is_some() {
-            (CurrentItems::read(items::files_in(out)?, &mut counter("lines read"))?, "items")
+            (CurrentItems::read(items::log_in(out)?, &mut counter("lines read"))?, "items")
         } else {
             let mut rows = Rows::new()?;
             dolomedes_report::pages::each(out, |cells| rows.push("pages", cells))?;
             (rows.finish()?, "pages")
         };
         let export = Export { is_bare: self.rules.is_none(), ..Export::new(&items, self.rules.as_ref()) };
-        table::write(&export, self.format, Some(&self.path))?;
+        let cut = table::write(&export, self.format, Some(&self.path))?;
         notice!("{} {noun} in {shown}", items.count());
-        Ok(())
+        Ok(cut)
     }
 }

@@ -10,7 +10,6 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use dolomedes_items::FILE as ITEMS;
 use dolomedes_netproto::{
     call,
     wire::{
@@ -18,6 +17,7 @@ use dolomedes_netproto::{
         v1::{self, records_client::RecordsClient},
     },
 };
+use dolomedes_results::{ITEMS_FILE as ITEMS, PUBLICATION_FILE};
 use dolomedes_server::results::{
     copies,
     export::{self, INCOMPLETE},
@@ -29,12 +29,13 @@ use serde_json::{Value, json};
 
 use self::files::Files;
 use super::{refresh, sinks::has_remote_sinks};
-use crate::cli::cluster::health;
+use crate::cli::{cluster::health, items::publication_of_job};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const PAGES: &str = "pages.jsonl";
 /// The files that combine the lines of all nodes.
-const COMBINED: [&str; 4] = [PAGES, ITEMS, dolomedes_items::GONE_FILE, dolomedes_sink::record::SKIPPED_FILE];
+const COMBINED: [&str; 4] =
+    [PAGES, ITEMS, dolomedes_results::GONE_FILE, dolomedes_sink::record::SKIPPED_FILE];
 /// `--partial` does not wait for a node that has sent no heartbeat for this long.
 const HEARTBEAT_TIMEOUT_MS: u64 = 3_000;
 
@@ -168,6 +169,8 @@ pub(super) async fn download(
         job = Some(client.show_job(name).await?);
         round.over_host_budget = refresh::round(client, name).await?.over_host_budget;
     }
+    // It comes before the lines, so that the export has all that it publishes.
+    let publication = if job.is_some() { publication_of_job(client, name).await? } else { None };
     let holders = if job.is_some() { handed_over(client, name).await? } else { Vec::new() };
     let request = v1::ListCopiesRequest { job: name.to_owned(), ..Default::default() };
     let parts = if job.is_some() { copies::list(client, &request).await? } else { Vec::new() };
@@ -247,6 +250,13 @@ pub(super) async fn download(
         replace_originals || !files.replaces_originals(name, cutoff_ms)?,
         "the earlier export is the only copy of pages that were lost and fetched again; choose another --out, or pass --replace-originals"
     );
+    if let Some(publication) = publication {
+        let mut stored = Vec::new();
+        publication.write_to(&mut stored)?;
+        files.begin(PUBLICATION_FILE)?;
+        files.append(PUBLICATION_FILE, &stored)?;
+        counts.files += 1;
+    }
     files.adopt_earlier(name)?;
     counts.bytes = files.complete()?;
     if replace {

@@ -26,6 +26,9 @@ use dolomedes_options::{JobOptions, options::MergeDefaults as _};
 use dolomedes_server::api::describe::MAX_TIMEOUT_MS;
 
 use super::{Exit, Usage, differences, to::To};
+use crate::cli::strictness::Strictness;
+
+const NEEDS_WAIT: &str = "--strict needs --wait";
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -62,9 +65,8 @@ enum JobCommand {
         to: To,
         /// Job name
         name: String,
-        /// Exit with 3 if the result is incomplete
-        #[arg(long)]
-        strict: bool,
+        #[command(flatten)]
+        strictness: Strictness,
         /// Print one JSON object at the end
         #[arg(long)]
         json: bool,
@@ -163,6 +165,15 @@ enum JobCommand {
         #[command(flatten)]
         table: super::items::TableArgs,
     },
+    /// List the sites of a job with the result of their audit, or show or accept a round that is held
+    Sites {
+        #[command(flatten)]
+        to: To,
+        /// Job name
+        name: String,
+        #[command(flatten)]
+        action: super::sites::Action,
+    },
 }
 
 #[derive(Args)]
@@ -190,9 +201,8 @@ struct SubmitArgs {
     /// Wait until the job ends
     #[arg(long)]
     wait: bool,
-    /// Exit with 3 if the result is incomplete
-    #[arg(long, requires = "wait")]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -224,7 +234,9 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
             shown.completeness.get_or_insert_default();
             say(&if json { show::json(&shown).to_string() } else { show::text(&shown) })
         }
-        JobCommand::Wait { to, name, strict, json } => wait(&to.client()?, &name, json, strict, None).await,
+        JobCommand::Wait { to, name, strictness, json } => {
+            wait(&to.client()?, &name, json, strictness, None).await
+        }
         JobCommand::Pause { to, name } => set(&to, &name, v1::JobState::Paused, "paused").await,
         JobCommand::Resume { to, name } => lifecycle::resume(&to, &name).await,
         JobCommand::Update(args) => lifecycle::update(*args).await,
@@ -238,6 +250,7 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
             if lines.is_empty() { Ok(Exit::Done) } else { say(&lines.join("\n")) }
         }
         JobCommand::Items { to, name, table } => super::items::of_job(&to.client()?, &name, table).await,
+        JobCommand::Sites { to, name, action } => super::sites::of_job(&to.client()?, &name, &action).await,
         JobCommand::Copies(args) => copies::run(args).await,
         JobCommand::Salvage { name, data_dir, out, partial, json } => {
             say(&export::salvage(&name, &data_dir, &out, partial, json).await?)
@@ -251,8 +264,20 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
 }
 
 async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
-    let SubmitArgs { to, name, seeds, seed_file, file, apply, dry_run, wait: waits, strict, json, options } =
-        args;
+    let SubmitArgs {
+        to,
+        name,
+        seeds,
+        seed_file,
+        file,
+        apply,
+        dry_run,
+        wait: waits,
+        strictness,
+        json,
+        options,
+    } = args;
+    ensure!(waits || !strictness.strict, Usage(anyhow::anyhow!(NEEDS_WAIT)));
     super::paths::refuse(&seeds)?;
     let from_file = match &file {
         Some(path) => file::read(path).map_err(Usage)?,
@@ -313,7 +338,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
                     );
                 }
                 if waits {
-                    return wait(&client, &name, json, strict, None).await;
+                    return wait(&client, &name, json, strictness, None).await;
                 }
                 let object = serde_json::json!({"name": name, "created": false, "differences": differences});
                 let text = format!("job {name} is up to date; {}", lifecycle::condition(&job));
@@ -347,7 +372,7 @@ async fn submit(args: SubmitArgs) -> anyhow::Result<Exit> {
             eprintln!("job {name}: {upload}");
         }
         // Every batch is committed by now, so a job that drained between two batches is running again.
-        return wait(&client, &name, json, strict, upload).await;
+        return wait(&client, &name, json, strictness, upload).await;
     }
     let has_schedule = spec.options.schedule.is_some() && !json;
     let outlook = if has_schedule { times::outlook(&client, &name).await } else { String::new() };
@@ -374,10 +399,13 @@ async fn wait(
     client: &Client,
     name: &str,
     json: bool,
-    strict: bool,
+    strictness: Strictness,
     upload: Option<seeds::Upload>,
 ) -> anyhow::Result<Exit> {
     let job = show::wait_for_end(client, name).await?;
+    if job.state() == v1::JobState::Finished && strictness.is_strict() {
+        show::wait_for_records(client, name).await;
+    }
     let options: serde_json::Value = serde_json::from_str(&job.options).unwrap_or_default();
     let mut missing_copies = Vec::new();
     if job.state() == v1::JobState::Finished && options["copies"] != 1 {
@@ -403,10 +431,8 @@ async fn wait(
     if !with_all_nodes {
         shown.nodes.clear();
     }
-    if strict && shown.completeness.is_none() {
-        anyhow::bail!(
-            "--strict: the cluster cannot tell whether the result is complete; run `job wait` again"
-        );
+    if strictness.is_strict() && shown.completeness.is_none() {
+        anyhow::bail!("the cluster cannot tell whether the result is complete; run `job wait` again");
     }
     shown.completeness.get_or_insert_default();
 
@@ -421,14 +447,15 @@ async fn wait(
         eprintln!("dolomedes: no seed could be reached; `dolomedes job logs {name}` names the cause");
         return Ok(Exit::Failed);
     }
-    match shown.completeness.and_then(|list| list.complete) {
-        _ if !finished => Ok(Exit::Failed),
-        Some(false) if strict => Ok(Exit::Incomplete),
-        None if strict => {
-            anyhow::bail!("--strict cannot tell whether the result is complete: the job has started again")
-        }
-        _ => Ok(Exit::Done),
+    let verdict = shown.completeness.unwrap_or_default();
+    if !finished {
+        return Ok(Exit::Failed);
     }
+    ensure!(
+        verdict.complete.is_some() || !strictness.is_strict(),
+        "cannot tell whether the result is complete, because the job has started again"
+    );
+    Ok(strictness.of(&verdict))
 }
 
 async fn set(to: &To, name: &str, state: v1::JobState, said: &str) -> anyhow::Result<Exit> {

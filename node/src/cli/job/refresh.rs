@@ -10,6 +10,7 @@ use dolomedes_netproto::{
 };
 
 use super::{lifecycle::condition, say, wait};
+use crate::cli::strictness::Strictness;
 use crate::cli::{Exit, to::To};
 
 #[derive(Args)]
@@ -21,17 +22,17 @@ pub(super) struct RefreshArgs {
     /// Wait until the job ends
     #[arg(long)]
     wait: bool,
-    /// Exit with 3 if the result is incomplete
-    #[arg(long, requires = "wait")]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
 pub(super) async fn run(
-    RefreshArgs { to, name, wait: waits, strict, json }: RefreshArgs,
+    RefreshArgs { to, name, wait: waits, strictness, json }: RefreshArgs,
 ) -> anyhow::Result<Exit> {
+    anyhow::ensure!(waits || !strictness.strict, crate::cli::Usage(anyhow::anyhow!(super::NEEDS_WAIT)));
     let (client, name) = (to.client()?, name.as_str());
     if waits {
         let options: serde_json::Value =
@@ -39,7 +40,13 @@ pub(super) async fn run(
         let advice = "a job with --every never ends; leave out --wait";
         anyhow::ensure!(options["every"].is_null(), crate::cli::Usage(anyhow::anyhow!(advice)));
     }
-    let call = |to| call!(to, RoundsClient.refresh_job(v1::RefreshJobRequest { name: name.to_owned() }));
+    let call = |to| {
+        call!(
+            to,
+            RoundsClient
+                .refresh_job(v1::RefreshJobRequest { name: name.to_owned(), accept_sites: Vec::new() })
+        )
+    };
     let started = client.with_members(call).await?.into_inner().started;
     let action = if started {
         "has started a new round"
@@ -49,7 +56,7 @@ pub(super) async fn run(
     let text = format!("job {name} {action}; {}", condition(&client.show_job(name).await?));
     if waits {
         eprintln!("job {name} {action}");
-        return wait(&client, name, json, strict, None).await;
+        return wait(&client, name, json, strictness, None).await;
     }
     say(&if json { serde_json::json!({"name": name, "started": started}).to_string() } else { text })
 }

@@ -91,7 +91,13 @@ impl SeedFile {
                 shown = Instant::now();
             }
         }
-        result
+        result?;
+
+        let skipped_lines = Some(upload.skipped);
+        client
+            .add_seeds(v1::AddSeedsRequest { name: name.to_owned(), skipped_lines, ..Default::default() })
+            .await?;
+        Ok(())
     }
 }
 
@@ -122,8 +128,9 @@ impl Upload {
         seeds: Vec<String>,
         definition: Option<v1::JobDefinition>,
     ) -> anyhow::Result<()> {
-        let reply =
-            client.add_seeds(v1::AddSeedsRequest { name: name.to_owned(), seeds, definition }).await?;
+        let reply = client
+            .add_seeds(v1::AddSeedsRequest { name: name.to_owned(), seeds, definition, skipped_lines: None })
+            .await?;
         self.created |= reply.created;
         self.added = self.added.saturating_add(reply.added);
         self.known = self.known.saturating_add(reply.known);

@@ -8,12 +8,13 @@ use dolomedes_netproto::{
     wire::{
         Client, ClientError,
         ext::{DescribeJobRequest, JobNode, JobView, job_views_client::JobViewsClient},
-        v1::{self, jobs_client::JobsClient},
+        v1::{self, jobs_client::JobsClient, shortfalls_client::ShortfallsClient},
     },
 };
 use dolomedes_options::clock::rfc3339_ms;
+use dolomedes_results::fault::shortfall::Kind;
 use dolomedes_server::{
-    health::problems::{NO_SEED, SINK, describe},
+    health::problems::{COPIES, NO_SEED, SINK, describe},
     jobs::display::{Times, state_name},
 };
 use futures_util::{StreamExt as _, stream};
@@ -29,6 +30,8 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a job must stay failed before waiting ends. Nodes retry every five seconds, and the cause may
 /// just have been fixed.
 const FAILURE_GRACE: Duration = Duration::from_secs(12);
+/// How long records may be unavailable at the end of a job before its verdict says so.
+const STALL_GRACE: Duration = Duration::from_secs(10);
 /// For each further call after one has found a group unavailable.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Open breakers that the text form lists.
@@ -58,12 +61,40 @@ pub(super) async fn brief(
     problems: &[v1::Problem],
     times: Option<v1::JobTimes>,
 ) -> JobView {
-    let problems = problems.iter().filter(|problem| problem.job == job.name).cloned().collect();
+    let mut problems = Vec::from_iter(problems.iter().filter(|problem| problem.job == job.name).cloned());
+    let completeness =
+        if job.state() == v1::JobState::Finished { verdict(client, &job.name).await } else { None };
+    if let Some(lack) = completeness.as_ref().and_then(unavailable_records) {
+        let (kind, cause) = (COPIES.to_owned(), lack.cause.clone());
+        problems.push(v1::Problem { kind, job: job.name.clone(), cause, ..Default::default() });
+    }
     let over_host_budget = match job.counts.unwrap_or_default().dead {
         0 => Some(0),
         _ => refresh::round(client, &job.name).await.ok().and_then(|round| round.over_host_budget),
     };
-    JobView { job: Some(job), problems, over_host_budget, times, ..JobView::default() }
+    JobView { job: Some(job), problems, completeness, over_host_budget, times, ..JobView::default() }
+}
+
+/// `None` if the cluster cannot tell in time.
+async fn verdict(client: &Client, name: &str) -> Option<v1::ShortfallList> {
+    let call =
+        |to| call!(to, ShortfallsClient.list_shortfalls(v1::ListShortfallsRequest { name: name.to_owned() }));
+    let reply = tokio::time::timeout(client.extend(OUTAGE_TIMEOUT), client.with_members(call)).await;
+    Some(reply.ok()?.ok()?.into_inner())
+}
+
+fn unavailable_records(verdict: &v1::ShortfallList) -> Option<&v1::Shortfall> {
+    verdict.shortfalls.iter().find(|it| it.kind == Kind::RecordsUnavailable.name())
+}
+
+/// Gives a node that has the only copy of some records the time to get over a short stall.
+pub(super) async fn wait_for_records(client: &Client, name: &str) {
+    let deadline = tokio::time::Instant::now() + STALL_GRACE;
+    while tokio::time::Instant::now() < deadline
+        && verdict(client, name).await.is_none_or(|verdict| unavailable_records(&verdict).is_some())
+    {
+        tokio::time::sleep(MAX_POLL_INTERVAL).await;
+    }
 }
 
 /// The state and counters, then a line for each problem.
@@ -77,6 +108,13 @@ fn summary(view: &JobView) -> String {
     };
 
     let mut text = line(job, &state, view.over_host_budget);
+    if view
+        .completeness
+        .as_ref()
+        .is_some_and(|it| it.complete == Some(false) && !completeness::stops_at_budget(it))
+    {
+        text.push_str("; incomplete");
+    }
     if job.budget_reached {
         text.push_str("; budget reached");
     }
@@ -246,6 +284,7 @@ pub(super) fn json(shown: &JobView) -> Value {
         "problems": shown.problems,
         "complete": shown.completeness.as_ref().and_then(|list| list.complete),
         "shortfalls": shown.completeness.as_ref().map(|list| &list.shortfalls),
+        "sites": shown.completeness.as_ref().map(|list| &list.sites),
         "not_followed": shown.not_followed,
         "not_offered": shown.not_offered,
         "group": group,

@@ -23,7 +23,9 @@ use serde::Serialize;
 use url::Url;
 
 use super::{ATTEMPTS_HELP, COOLDOWN_HELP, Flags, counted};
+use crate::cli::strictness::Strictness;
 use crate::cli::{Exit, Usage, crawl::running::Run, paths, progress::counter, table::unless_closed};
+use dolomedes_results::fault::shortfall::stops_at_budget;
 
 pub(in crate::cli) const FLAGS: Flags = Flags {
     command: "check",
@@ -58,9 +60,8 @@ const ONLY_FOR_URLS: &str =
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct CheckArgs {
-    /// Exit with 3 if no link is broken, but some could not be verified or read
-    #[arg(long)]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
     /// Check only the site's own links, and send no request to other sites
     #[arg(long)]
     offline: bool,
@@ -123,7 +124,7 @@ struct Checked<'a> {
 }
 
 pub(in crate::cli) fn run(
-    CheckArgs { strict, offline, accept, on_disk, mut options, .. }: CheckArgs,
+    CheckArgs { strictness, offline, accept, on_disk, mut options, .. }: CheckArgs,
 ) -> anyhow::Result<Exit> {
     let (paths, urls): (Vec<_>, _) =
         std::mem::take(&mut options.urls).into_iter().partition(|it| paths::is_path(it));
@@ -157,7 +158,7 @@ pub(in crate::cli) fn run(
     config.run.reach.is_offline = offline;
     config.run.reach.accepted.clone_from(&accept);
     let silenced = Silenced { patterns: UrlPatterns::new(&config.job.exclude)?, statuses: accept };
-    let ending = Ending { is_json: config.output.json, is_strict: strict };
+    let ending = Ending { is_json: config.output.json, strictness };
 
     let Some((layout, paths)) = site else { return check_site(config, &silenced, ending) };
     let tree = Tree::read(layout, &paths, &silenced, &mut counter("pages read"))?;
@@ -219,7 +220,7 @@ fn check_site(config: CrawlConfig, silenced: &Silenced, ending: Ending) -> anyho
         let findings = check::run(&index, silenced, &mut counter("pages checked"))?;
         let mut list = ended.watch.completeness();
         list.shortfalls.retain(|it| findings.pages == 0 || HIDING.contains(&&*it.kind));
-        ending.conclude(&findings, list, ended.summary.end, super::exit(&ended, false))
+        ending.conclude(&findings, list, ended.summary.end, super::failure(&ended).unwrap_or(Exit::Done))
     })
 }
 
@@ -243,7 +244,7 @@ fn check_tree(
     config.run.reach.outside_links = Some(links.into());
     Run::default().crawl(config, |ended| {
         let index = Index::read(&ended.summary.out, rules)?;
-        let exit = if ended.summary.end == End::Stopped { ended.exit(false) } else { Exit::Done };
+        let exit = ended.failure().filter(|_| ended.summary.end == End::Stopped).unwrap_or(Exit::Done);
         ending.conclude(
             &tree.check(Some(&index), silenced)?,
             ShortfallList::default(),
@@ -256,7 +257,7 @@ fn check_tree(
 #[derive(Clone, Copy)]
 struct Ending {
     is_json: bool,
-    is_strict: bool,
+    strictness: Strictness,
 }
 
 impl Ending {
@@ -278,7 +279,9 @@ impl Ending {
 
         let exit = match exit {
             Exit::Done if !findings.broken.is_empty() || findings.pages == 0 => Exit::Failed,
-            Exit::Done if self.is_strict && !checked.complete => Exit::Incomplete,
+            Exit::Done => self
+                .strictness
+                .exit(checked.complete || stops_at_budget(&list) && findings.unverified.is_empty()),
             exit => exit,
         };
         if !findings.skipped.is_empty() {

@@ -12,6 +12,7 @@ use dolomedes_site::copy::{self, Folder, Form, Update};
 use serde::Serialize;
 
 use super::{ATTEMPTS_HELP, COOLDOWN_HELP, Flags, counted};
+use crate::cli::strictness::Strictness;
 use crate::cli::{Exit, Usage, crawl::running::Run, progress::counter};
 
 pub(in crate::cli) const FLAGS: Flags = Flags {
@@ -50,9 +51,8 @@ pub(in crate::cli) struct DownloadArgs {
     /// In Markdown, keep the navigation, sidebars and footers
     #[arg(long, requires = "format")]
     whole_page: bool,
-    /// Exit with 3 if the result is incomplete
-    #[arg(long)]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
     #[command(flatten)]
     options: CrawlOptions,
 }
@@ -76,7 +76,7 @@ struct Summary<'a> {
 }
 
 pub(in crate::cli) fn run(
-    DownloadArgs { format, mut types, whole_page, strict, options }: DownloadArgs,
+    DownloadArgs { format, mut types, whole_page, strictness, options }: DownloadArgs,
 ) -> anyhow::Result<Exit> {
     let mut options = FLAGS.accept(options)?;
     let root =
@@ -113,11 +113,11 @@ pub(in crate::cli) fn run(
         warn(&update);
         let mut completeness = ended.watch.completeness();
         let held = held_back(&update);
-        let is_held = !held.is_empty();
-        if is_held {
+        if !held.is_empty() {
             completeness.complete = Some(false);
             completeness.shortfalls.extend(held);
         }
+        let exit = super::failure(&ended).unwrap_or(strictness.of(&completeness));
         let text = match is_json {
             true => serde_json::to_string(&Summary {
                 end: ended.summary.end,
@@ -128,10 +128,7 @@ pub(in crate::cli) fn run(
             false => headline(&update, &root) + &super::verdict(&ended, &completeness),
         };
         writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-        Ok(match super::exit(&ended, strict) {
-            Exit::Done if strict && is_held => Exit::Incomplete,
-            exit => exit,
-        })
+        Ok(exit)
     })
 }
 

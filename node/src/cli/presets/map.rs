@@ -17,6 +17,7 @@ use dolomedes_results::{
 use serde::Serialize;
 
 use super::{ATTEMPTS_HELP, COOLDOWN_HELP, Flags, counted};
+use crate::cli::strictness::Strictness;
 use crate::cli::{Exit, crawl::running::Run, table::unless_closed};
 
 pub(in crate::cli) const FLAGS: Flags = Flags {
@@ -38,9 +39,8 @@ pub(in crate::cli) struct MapArgs {
     /// Read only the start page and the sitemaps, and list their URLs without requesting them
     #[arg(long, conflicts_with = "max_depth")]
     quick: bool,
-    /// Exit with 3 if the result is incomplete
-    #[arg(long)]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
     #[command(flatten)]
     options: CrawlOptions,
 }
@@ -91,7 +91,7 @@ impl Printer {
     }
 }
 
-pub(in crate::cli) fn run(MapArgs { quick, strict, options }: MapArgs) -> anyhow::Result<Exit> {
+pub(in crate::cli) fn run(MapArgs { quick, strictness, options }: MapArgs) -> anyhow::Result<Exit> {
     let mut options = FLAGS.accept(options)?;
     if quick {
         options.job.max_depth = Some(0);
@@ -131,6 +131,6 @@ pub(in crate::cli) fn run(MapArgs { quick, strict, options }: MapArgs) -> anyhow
             counted(printer.printed.len(), "URL"),
             super::verdict(&ended, &ended.watch.completeness())
         );
-        Ok(super::exit(&ended, strict))
+        Ok(super::failure(&ended).unwrap_or(strictness.of(&ended.watch.completeness())))
     })
 }

@@ -146,15 +146,12 @@ fn verdict(ended: &Ended, list: &dolomedes_netproto::wire::v1::ShortfallList) ->
 }
 
 /// Unlike `crawl`, these commands fail if the only page is a 404.
-fn exit(ended: &Ended, is_strict: bool) -> Exit {
-    if ended.summary.ok == 0 && ended.summary.end != End::Stopped {
-        Exit::Failed
-    } else {
-        ended.exit(is_strict)
-    }
+fn failure(ended: &Ended) -> Option<Exit> {
+    let has_no_page = ended.summary.ok == 0 && ended.summary.end != End::Stopped;
+    has_no_page.then_some(Exit::Failed).or(ended.failure())
 }
 
-pub(super) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+pub(in crate::cli) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
     match count.to_string().as_str() {
         "1" => format!("1 {noun}"),
         count => format!("{count} {noun}s"),

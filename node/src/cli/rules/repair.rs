@@ -129,7 +129,8 @@ pub(super) async fn run(args: &RepairArgs, exit: &mut Exit) -> anyhow::Result<Re
     if let Some(path) = args.write.as_ref().filter(|path| path.exists()) {
         return Err(Usage(anyhow!("`{}` exists; give --write a new file", path.display())).into());
     }
-    let path = if args.items.is_dir() { args.items.join(dolomedes_items::FILE) } else { args.items.clone() };
+    let path =
+        if args.items.is_dir() { args.items.join(dolomedes_results::ITEMS_FILE) } else { args.items.clone() };
     let known = last_good(&path, args, &version).with_context(|| format!("cannot use `{}`", path.display()));
     let fetched = fetch(known.map_err(Usage)?, args, &version).await?;
     let text = version.text.clone();

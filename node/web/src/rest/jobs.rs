@@ -203,7 +203,9 @@ pub(super) async fn refresh(
     Body(body): Body,
 ) -> Result<Json<Refreshed>, Error> {
     Options(body).finish()?;
-    let reply = ask!(call, RoundsClient.refresh_job(v1::RefreshJobRequest { name })).await?;
+    let reply =
+        ask!(call, RoundsClient.refresh_job(v1::RefreshJobRequest { name, accept_sites: Vec::new() }))
+            .await?;
     Ok(Json(Refreshed { started: reply.started }))
 }
 

@@ -16,6 +16,7 @@ mod results;
 mod rules;
 mod schemas;
 mod scrape;
+mod sites;
 mod team;
 mod version_one;
 mod watch;

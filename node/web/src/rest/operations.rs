@@ -71,6 +71,8 @@ pub(super) fn all() -> Vec<Operation> {
         operation!(post "/v1/rules/draft" => rules::draft, "Draft rules for a page", Some(draft_request()), reply::<rules::Drafted>),
         operation!(post "/v1/jobs/{name}/refresh" => jobs::refresh, "Start a new round", Some(request(json!({}), &[])), reply::<jobs::Refreshed>),
         operation!(get "/v1/jobs/{name}/rounds" => jobs::rounds, "Count the items of the last rounds", None, reply::<jobs::Rounds>),
+        operation!(get "/v1/jobs/{name}/sites" => super::sites::list, "List the sites with their states", None, reply::<super::sites::Sites>),
+        operation!(post "/v1/jobs/{name}/sites/accept" => super::sites::accept, "Accept the held rounds of sites", Some(request(json!({"sites": {"type": "array", "items": text(), "minItems": 1}}), &["sites"])), reply::<super::sites::Accepted>),
         operation!(get "/v1/jobs" => jobs::list, "List jobs", None, reply::<jobs::JobList>),
         operation!(get "/v1/jobs/{name}" => jobs::show, "Show a job", None, reply::<jobs::JobDetail>),
         operation!(put "/v1/jobs/{name}" => jobs::submit, "Submit a job", Some(job_request()), reply::<jobs::Job>),

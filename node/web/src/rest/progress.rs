@@ -11,7 +11,7 @@ use axum::{
     extract::{WebSocketUpgrade, ws::rejection::WebSocketUpgradeRejection},
     response::{IntoResponse as _, Response},
 };
-use dolomedes_crawl::status::completeness::Omissions;
+use dolomedes_crawl::status::completeness::{BUDGET_REACHED, Omissions};
 use dolomedes_netproto::wire::v1::{self, JobState};
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_results::Record;
@@ -229,7 +229,9 @@ impl Call {
         if let Some(reason) = waiting {
             warnings.push(format!("the job is waiting: {reason}"));
         }
-        if let Some(v1::Shortfall { count, kind, .. }) = completeness.shortfalls.first() {
+        if let Some(v1::Shortfall { count, kind, .. }) =
+            completeness.shortfalls.iter().find(|it| it.kind != BUDGET_REACHED)
+        {
             warnings.push(format!("the result is incomplete ({count} {kind}); see `shortfalls`"));
         }
         let has_mode =

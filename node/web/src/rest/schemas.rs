@@ -15,6 +15,16 @@ pub(super) const JOB_NAME: &str = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$";
 pub(super) struct Completeness {
     complete: Option<bool>,
     shortfalls: Vec<Shortfall>,
+    sites: Vec<SiteShortfall>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SiteShortfall {
+    site: String,
+    #[schemars(extend("enum" = ["held", "incomplete"]))]
+    state: String,
+    url: String,
+    cause: String,
 }
 
 /// What a result leaves out without being incomplete.

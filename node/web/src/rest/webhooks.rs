@@ -240,6 +240,7 @@ impl Sender {
             body["budget_reached"] = (info.state == QueueState::BudgetReached).into();
             body["complete"] = list.complete.into();
             body["shortfalls"] = json!(list.shortfalls);
+            body["sites"] = json!(list.sites);
             let omissions =
                 dolomedes_server::results::shortfalls::omissions(&self.server.node, &info.name).await?;
             body["not_followed"] = json!(omissions.not_followed);

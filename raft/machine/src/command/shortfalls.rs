@@ -18,6 +18,8 @@ pub const MAX_BYTES: usize = 16 << 10;
 pub const NOT_FOLLOWED: &str = "not_followed:";
 /// See [`NOT_FOLLOWED`].
 pub const NOT_OFFERED: &str = "not_offered:";
+/// Precedes the state and the name of a site that falls short. Such an entry only says where other shortfalls are.
+pub const OF_SITE: &str = "site:";
 
 /// Something that is missing from the result.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, prost::Message)]
@@ -42,7 +44,7 @@ pub struct Shortfall {
 impl Shortfall {
     /// Whether it makes the result incomplete.
     pub fn is_loss(&self) -> bool {
-        !self.kind.starts_with(NOT_FOLLOWED) && !self.kind.starts_with(NOT_OFFERED)
+        ![NOT_FOLLOWED, NOT_OFFERED, OF_SITE].iter().any(|prefix| self.kind.starts_with(prefix))
     }
 }
 

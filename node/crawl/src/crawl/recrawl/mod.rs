@@ -12,7 +12,7 @@ use dolomedes_raft::{
     machine::read::{QueueInfo, State},
 };
 
-use crate::frontier::Frontier;
+use crate::{frontier::Frontier, model::job::JOB, status::budget};
 
 /// The commands that enable rounds for a cluster job, or set its schedule unless `if_new`. `had_every`: the job's `--every` has
 /// queued a successor for each URL that it completed without rounds.
@@ -75,6 +75,9 @@ pub(super) async fn begin(
         QueueState::BudgetReached => refresh,
         QueueState::Running | QueueState::Cancelled => refresh && was_scheduled,
     };
+    if refresh {
+        budget::remember(frontier, JOB, before).await?;
+    }
     let set = SetRounds { queue, schedule, refresh, replace_ended: true, if_new: false };
     submit(frontier, Command::SetRounds(set)).await?;
     if before.state == QueueState::Paused {

@@ -154,14 +154,16 @@ impl Stages {
         }
         if self.links.is_reconciled {
             let last = std::mem::replace(&mut plan.memory.node, self.recorder.frontier.node());
-            let is_back = is_served && plan.is_repeat() && plan.memory.body.is_none();
+            let last_round = std::mem::replace(&mut plan.memory.node_round, plan.revisit.granted.round);
+            // A page that was missing in an earlier round may simply have come back.
+            let is_back =
+                is_served && plan.is_repeat() && plan.memory.body.is_none() && last_round == plan.round();
             draft.evidence.refutes = last.filter(|_| is_back && last != plan.memory.node);
         }
         draft.evidence.is_accepted = self.comparer.ends.accepts_gone;
         if draft.evidence.content.is_none() && draft.evidence.is_plain && !draft.diagnostics.is_not_offered()
         {
             set_content(plan, is_served, draft);
-            draft.evidence.is_redirect = draft.page.redirect_to.is_some();
         }
     }
 
@@ -197,6 +199,8 @@ fn set_content(plan: &Plan<'_>, is_served: bool, draft: &mut Draft) {
         && let Some(digest) = &page.digest
     {
         evidence.content = Some(xxh3_64(digest.as_bytes()));
+        // A parameter may well change nothing, but a path should.
+        evidence.is_substitute = plan.work.url.query().is_none();
     }
     let digest = page.digest.as_deref().filter(|_| plan.memory.body.is_some()).and_then(Body::parse_digest);
     let last = plan

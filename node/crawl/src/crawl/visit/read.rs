@@ -253,6 +253,11 @@ impl Stages {
             }
         }
 
+        if let Some(rule) = page.output.collisions.first() {
+            let cause =
+                format!("an item of rule `{rule}` is dropped, because a different one has the same key");
+            draft.diagnostics.summarize(Kind::KeyShared, cause);
+        }
         page.output.discount_duplicates();
         draft.optional.duplicate_items = Some(page.output.duplicates.len()).filter(|count| *count > 0);
         self.extractor.count(&page.output);
@@ -278,6 +283,9 @@ impl Stages {
         }
         let has_results = output.found.extraction.counts.iter().any(|(_, counts)| counts.items > 0)
             || !links.messages.is_empty();
+        let has_unkeyed_items = output.found.extraction.counts.iter().any(|(name, counts)| {
+            counts.items > 0 && rules.and_then(|it| it.profile(name)).is_some_and(|rule| rule.key.is_empty())
+        });
         s5_extract::keep(output, plan, draft, &self.reporter);
         links.messages.extend(self.downloads.request_files(source, page.held, draft));
 
@@ -297,7 +305,11 @@ impl Stages {
         }
         self.reporter.warn_of_dead_end(plan.work, &draft.page);
         if page.has_content && !plan.is_links_only() {
-            self.advice.on_page(plan, &draft.page);
+            if self.advice.on_page(plan, &draft.page) && has_unkeyed_items {
+                let cause =
+                    "the site serves this page with and without www or TLS, so its items have two rows each";
+                draft.diagnostics.summarize(Kind::Twins, cause);
+            }
             if let Some(text) = self.links.prefix_warning(plan.work, None) {
                 self.reporter.warn("prefixes", text);
             }

@@ -42,25 +42,17 @@ pub(crate) struct Majority {
     /// A former substitute that `--accept-gone` has declared to be right.
     #[prost(fixed64, optional, tag = "12")]
     accepted: Option<u64>,
-    /// Whether the substitute is a redirect. Nothing else can be accepted.
-    #[prost(bool, tag = "13")]
-    is_redirect: bool,
 }
 
 impl Majority {
     pub(super) fn begin_round(&mut self) {
-        *self = Self {
-            substitute: self.substitute,
-            accepted: self.accepted,
-            is_redirect: self.is_redirect,
-            ..Self::default()
-        };
+        *self = Self { substitute: self.substitute, accepted: self.accepted, ..Self::default() };
     }
 
     /// `is_last`: the host has no further URL for now.
     pub(crate) fn on_page(&mut self, url: &str, evidence: &Evidence, is_last: bool) -> Option<Conclusion> {
         let content = evidence.content;
-        if evidence.is_accepted && !self.is_lost && std::mem::take(&mut self.is_redirect) {
+        if evidence.is_accepted && !self.is_lost && self.substitute.is_some_and(|it| it != SHELL) {
             self.accepted = self.substitute.take();
         }
         if content.is_some() && content == self.accepted {
@@ -93,7 +85,6 @@ impl Majority {
             || has_replaced_many;
         if is_candidate && (is_substitute || self.substitute == content) {
             self.substitute = content;
-            self.is_redirect = evidence.is_redirect;
             self.is_lost = true;
             return Some(self.shortfall());
         }

@@ -25,7 +25,7 @@ use crate::{
         memory::{Body, Memory},
         revisit::Revisit,
         task::LeasedTask,
-        validators::Doubt,
+        validators::{Doubt, usual_max_age_ms},
     },
 };
 
@@ -228,6 +228,11 @@ impl Planner {
             Some(Doubt::Expired)
         } else if plan.revisit.trust.is_lost {
             Some(Doubt::Host)
+        } else if self.max_validator_age_ms.is_none()
+            && body.downloaded_ms.is_some()
+            && age_ms >= usual_max_age_ms(plan.identity)
+        {
+            Some(Doubt::Sampled)
         } else {
             body.doubt(plan.revisit.granted.modified_ms, now_ms)
         }

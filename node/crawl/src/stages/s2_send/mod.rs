@@ -35,6 +35,12 @@ pub(crate) fn call<'a>(requester: &Requester, plan: &'a Plan<'_>, max_body: Opti
     call.referrer = plan.work.task.referrer_url();
     call.pause = Duration::from_millis(plan.revisit.pause_ms);
     call.round = Some(plan.round());
+    let task = &plan.work.task;
+    call.keeps_locale = !task.is_seed()
+        && task.via.is_empty()
+        && plan.revisit.request.is_none()
+        && !plan.memory.was_start
+        && task.depth > 0;
     call.request.conditional.clone_from(&plan.conditional);
     call
 }

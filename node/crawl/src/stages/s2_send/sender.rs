@@ -16,8 +16,9 @@ use url::Url;
 use super::request::Requester;
 use crate::{
     credentials::merge_cookies,
+    middleware::pins::Pins,
     middleware::{BoxFuture, Call, Reply, SITE_COOKIES, Transport, attempts::Attempts},
-    model::large_body::Receiver,
+    model::{large_body::Receiver, preferences::locale_cookie},
 };
 
 /// The jar's partition for mirrors.
@@ -177,7 +178,8 @@ impl Sender<'_> {
         let mut streamed = None;
         if let Ok(response) = &mut result {
             streamed = receiver.and_then(|receiver| receiver.body.lock().take());
-            for pins in &call.pins {
+            let locale = call.keeps_locale.then(|| locale_cookie(&url, &response.headers)).flatten();
+            for pins in call.pins.iter().chain(&locale.map(|name| Pins::Named([name].into()))) {
                 pins.apply(&mut response.headers);
             }
         }

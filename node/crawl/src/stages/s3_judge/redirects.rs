@@ -2,6 +2,7 @@
 
 use std::{num::NonZeroUsize, sync::Arc};
 
+use dolomedes_document::url::host_key;
 use dolomedes_sink::record::{SkipReason, UrlOutcome};
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -15,7 +16,7 @@ use crate::{
         redirect::{self, Hop},
         rules::LinkRules,
     },
-    model::{error_code::ErrorCode, omission::Omission, shortfall::Kind, sign_in::SignIns},
+    model::{error_code::ErrorCode, shortfall::Kind, sign_in::SignIns},
     stages::{
         Again, Draft, End, Links,
         s1_plan::{Plan, Planner},
@@ -182,7 +183,8 @@ impl Redirects {
             draft.diagnostics.note(note);
         }
         if reason == SkipReason::Scope && plan.work.task.is_seed() {
-            draft.diagnostics.omit(Omission::MovedSeed);
+            let cause = format!("the seed redirects to another site, {}", host_key(target));
+            draft.diagnostics.summarize(Kind::MovedSeed, cause);
         }
         if self.links.assets && target.host_str() != plan.work.url.host_str() {
             let host = target.host_str().unwrap_or_default();

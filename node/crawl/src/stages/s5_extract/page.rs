@@ -16,7 +16,7 @@ use dolomedes_document::{
     },
     sitemap::{after_notices, is_sitemap},
     trap,
-    url::{AsWritten as _, action, canonical::doubtful_session_id, host_key, route},
+    url::{AsWritten as _, action, canonical::doubtful_session_id, route},
 };
 use dolomedes_fetch::Fetched;
 use dolomedes_raft::command::NewMessage;
@@ -42,8 +42,8 @@ use crate::{
     stages::{Draft, Links},
 };
 
-/// Different session ids on one page that suggest that they are something else.
-const SESSION_IDS: usize = 4;
+/// Different session ids in the links of one page to one URL that suggest that they are something else.
+const SESSION_IDS: usize = 3;
 /// Maximum total size of one page's outlink messages.
 const OUTLINK_BYTES: usize = 8 << 20;
 
@@ -321,26 +321,30 @@ impl LinkCollector<'_> {
             && self.follow.requests.is_empty()
             && outline::has_script_pager(&text.text)
         {
-            self.diagnostics.omit(Omission::ScriptPager);
-            let text = format!(
-                "a pager on {} needs a script, so its later pages are not followed; click it with --render-step, or add them as seeds",
-                host_key(url)
-            );
-            self.diagnostics.warn("pagers", text);
+            // A step may have clicked it, and beyond the depth limit its pages are not wanted.
+            if self.rules.renders || withheld.is_some() {
+                self.diagnostics.omit(Omission::ScriptPager);
+            } else {
+                self.diagnostics
+                    .lose(Kind::ScriptPager, "the pager needs a script, so its later pages are not followed");
+            }
         }
-        let mut session_ids = HashSet::new();
+
+        let mut session_ids = HashMap::<String, HashSet<&str>>::new();
         for link in links.iter().filter(|link| !link.kind.is_asset()) {
             if withheld.is_none()
                 && self.rules.canonical.strip_session_ids
                 && let Some(id) = doubtful_session_id(link.url)
-                && session_ids.insert(id.to_owned())
-                && session_ids.len() == SESSION_IDS
+                && let ids = session_ids.entry(link.url.replacen(id, "", 1)).or_default()
+                && ids.insert(id)
+                && ids.len() == SESSION_IDS
+                && self.rules.parse(link.url).is_ok_and(|url| self.source.scope(&url).is_in())
             {
-                let (name, host) = (id.split('=').next().unwrap_or_default(), host_key(url));
-                self.diagnostics.warn("session ids", format!(
-                    "links on {host} that differ only in `{name}` count as one URL, but one page has many values of it; if \
-                     it selects content, pass --keep-tracking --fresh"
-                ));
+                let name = id.split('=').next().unwrap_or_default();
+                let cause = format!(
+                    "links that differ only in `{name}` count as one URL, but this page has several values of it"
+                );
+                self.diagnostics.lose(Kind::SessionIds, cause);
             }
             let shuns = link.rel.nofollow && !self.rules.ignore_robots && link.kind != LinkKind::Canonical;
             self.link(link.url, shuns, withheld);

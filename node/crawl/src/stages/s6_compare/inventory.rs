@@ -75,6 +75,7 @@ impl Found {
                 left_out,
                 filled: filled.clone(),
                 names: names.clone(),
+                sample: output.samples.get(contents.rules.len()).filter(|_| counts.items > 0).cloned(),
                 ..RuleContents::default()
             };
             for item in output.held.iter().filter(|item| item.rule == *name) {

@@ -1,5 +1,6 @@
 //! Claims the keys of a page's items in the frontier, so that the job has one item for each key in a round.
 
+use dolomedes_document::url::{ScopeKind, registrable_domain};
 use dolomedes_items::{Held, Missed, Output, RuleVersion};
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_raft::command::{
@@ -8,8 +9,10 @@ use dolomedes_raft::command::{
     item_keys::{ClaimItems, ItemClaim, KeyVerdict, KeyVerdicts, MAX_CLAIMS},
     reconcile::Step,
 };
+use dolomedes_results::publication::site_of;
 use prost::Message as _;
 use tokio::sync::oneshot;
+use url::Url;
 
 use crate::{
     frontier::{Answer, Frontier},
@@ -24,6 +27,14 @@ const COMMAND_BYTES: usize = 1 << 20;
 /// Only a page with a smaller body and a smaller command gives up its slot, because slots bound the memory in use.
 pub(crate) const MAX_DEFERRED_BODY: usize = 256 << 10;
 const MAX_DEFERRED_COMMAND: usize = 64 << 10;
+
+/// The site within which a key is unique. A crawl of whole domains takes their hosts for one site.
+pub(crate) fn key_site(url: &Url, scope: ScopeKind) -> &str {
+    match scope {
+        ScopeKind::Domain => registrable_domain(url).or(url.host_str()).unwrap_or_default(),
+        _ => site_of(url.as_str()),
+    }
+}
 
 /// A claim that the crawl loop sends with those of other pages.
 pub(crate) struct DeferredClaim {
@@ -135,10 +146,16 @@ impl Keys {
         for mut item in items {
             if let Some(verdict) = item.key.and_then(|_| verdicts.next()) {
                 if !verdict.granted {
-                    let differs = verdict.kept.is_some_and(|kept| !kept.is_empty() && kept != item.digest());
+                    let other = verdict.kept.filter(|kept| !kept.is_empty() && *kept != item.digest());
                     // The item of a page that the site no longer links to is expected to be out of date.
-                    if differs && plan.reach() == Reach::Linked {
+                    if let Some(other) = other.filter(|_| plan.reach() == Reach::Linked) {
                         output.conflicts.push(item.rule.clone());
+                        if rules
+                            .profile(&item.rule)
+                            .is_some_and(|rule| item.is_another_thing(&other, &rule.key))
+                        {
+                            output.collisions.push(item.rule.clone());
+                        }
                     }
                     output.duplicates.push(item.rule);
                     continue;

@@ -8,6 +8,7 @@ mod trust;
 
 use std::sync::Arc;
 
+use dolomedes_document::url::ScopeKind;
 use dolomedes_items as items;
 use dolomedes_items::{Comparison, Digests, Missed, RuleVersion};
 use dolomedes_options::ChangeBy;
@@ -62,13 +63,23 @@ pub(crate) struct Comparer {
     recrawls: bool,
     /// See [`LinkRules::seed_ids`].
     seeds: std::collections::HashSet<u64>,
+    scope: ScopeKind,
+    /// See [`History::first_site`](crate::config::History::first_site).
+    first_site: Option<String>,
 }
 
 impl Comparer {
-    pub(crate) fn new(config: &CrawlConfig, links: Arc<LinkRules>, reporter: Reporter) -> Self {
+    pub(crate) fn new(
+        config: &CrawlConfig,
+        first_site: Option<String>,
+        links: Arc<LinkRules>,
+        reporter: Reporter,
+    ) -> Self {
         let run = &config.run;
         Self {
             seeds: links.seed_ids(config),
+            scope: config.job.scope,
+            first_site,
             ends: Ends::new(links.clone(), run.accept_gone),
             links,
             reporter,
@@ -107,7 +118,9 @@ impl Comparer {
             id_url =
                 items::id_url(id_url.as_deref().unwrap_or(&plan.work.task.url), &request.record()).or(id_url);
         }
+        let site = keys::key_site(&plan.work.url, self.scope);
         Comparison {
+            key_site: self.first_site.as_deref().is_some_and(|first| first != site).then(|| site.to_owned()),
             last: plan.memory.body.as_ref().and_then(|body| body.items.clone()).unwrap_or_default(),
             marks: self.marks_changes(plan),
             only_changes: (self.only_changes || plan.is_repeat()) && !plan.writes_all(),
@@ -176,7 +189,11 @@ impl Comparer {
                 self.review_download(plan, new, last.as_ref(), draft);
             }
             (Some(Found::NotModified), Some(last)) => {
-                last.set_confirmed(draft.page.last_modified.as_deref(), plan.revisit.granted.modified_ms);
+                last.set_confirmed(
+                    draft.page.last_modified.as_deref(),
+                    plan.revisit.granted.modified_ms,
+                    self.reporter.now_ms(),
+                );
                 unchanged_since = last.unchanged_since();
                 plan.revisit.trust.used_in = Some(plan.round());
                 last.confirm(&mut draft.page);

@@ -25,7 +25,8 @@ impl Comparer {
         }
         let was_hidden = doubt == Doubt::Contradicted || new.passes_for(last);
         // A weak ETag allows other bytes, such as a timestamp, so without other evidence only the results count.
-        let is_weak = doubt == Doubt::Expired && new.etag.as_ref().is_some_and(|tag| tag.starts_with("W/"));
+        let is_weak = doubt == Doubt::Sampled
+            || doubt == Doubt::Expired && new.etag.as_ref().is_some_and(|tag| tag.starts_with("W/"));
         let has_changed = match (is_weak, &new.items, new.content) {
             (false, ..) => new.differs(last, self.change_by),
             (true, Some(_), _) => new.differs(last, ChangeBy::Items),

@@ -15,7 +15,7 @@ use dolomedes_raft::{
     command::{Command, QueueState, Reply},
 };
 use dolomedes_report::{changes::Round, notice::Notice};
-use dolomedes_results::Lines;
+use dolomedes_results::{ItemLog, Lines};
 use tonic::Request;
 
 use crate::{
@@ -154,14 +154,16 @@ impl Api {
         Ok(())
     }
 
-    async fn all_lines(&self, job: &str, has_rules: bool) -> anyhow::Result<(Lines, Option<Lines>)> {
+    async fn all_lines(&self, job: &str, has_rules: bool) -> anyhow::Result<(Lines, Option<ItemLog>)> {
         let pages = Lines::of([self.gather(job, Some(v1::ResultKind::Pages)).await?])?;
         if !has_rules {
             return Ok((pages, None));
         }
+        let publication = self.store.publication(job).await?;
         // Retention may remove an item and its deletion between the two reads, which must not bring it back.
         let gone = self.gather(job, None).await?;
-        Ok((pages, Some(Lines::of([gone, self.gather(job, Some(v1::ResultKind::Items)).await?])?)))
+        let lines = Lines::of([gone, self.gather(job, Some(v1::ResultKind::Items)).await?])?;
+        Ok((pages, Some(ItemLog { publication, ..lines.into() })))
     }
 
     /// Copies the lines of a kind, or else the `gone` lines, into a temporary file.

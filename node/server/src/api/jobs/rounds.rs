@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use dolomedes_crawl::status::budget;
 use dolomedes_netproto::wire::v1::{self, rounds_client::RoundsClient, rounds_server::Rounds};
 use dolomedes_raft::{
-    cluster::ClusterNode,
     command::{Command, QueueId, QueueState, rounds::SetRounds, shards::shard_name},
     group::Group,
     machine::read::QueueInfo,
@@ -17,6 +17,7 @@ use super::{JobService, cancelled, changes, config_of, find, queue_name};
 use crate::{
     api::{Answer, Api, read, submit, there},
     jobs::{Spec, frontiers::settle},
+    rpc::failed,
 };
 
 /// The most hosts at their budget whose URLs one call counts.
@@ -62,6 +63,10 @@ impl Rounds for RoundService {
         let group = self.0.node.group_of(&queue_name(&request.get_ref().name));
         let there = there!(RoundsClient.refresh_job);
         let here = |group, request: v1::RefreshJobRequest| async move {
+            if !request.accept_sites.is_empty() {
+                super::sites::accept(&self.0, &request.name, &request.accept_sites).await?;
+                return Ok(v1::RefreshJobReply { started: false });
+            }
             // The message goes on if the client gives up, so that its next call succeeds.
             let (api, job) = (self.0.clone(), request.name.clone());
             let composed = tokio::spawn(async move { api.compose_notice(&job).await }).await;
@@ -71,7 +76,7 @@ impl Rounds for RoundService {
                 )));
             }
             JobService(self.0.clone()).repair_losses(&group, &request.name).await?;
-            refresh(&self.0.node, group, request).await
+            refresh(&self.0, group, request).await
         };
         self.0.rpc.serve(group, request, here, there).await
     }
@@ -90,10 +95,15 @@ impl Rounds for RoundService {
 }
 
 async fn refresh(
-    node: &ClusterNode,
+    api: &Api,
     group: Group,
     request: v1::RefreshJobRequest,
 ) -> Result<v1::RefreshJobReply, Status> {
+    let (last, _) = find(&group, &request.name).await?;
+    if matches!(last.state, QueueState::Finished | QueueState::BudgetReached) {
+        api.timetable.note_last_round((group.number(), last.id), &last).await;
+    }
+
     let turn = changes::UPDATING.lock().await;
     let (info, spec) = changes::stored(&group, &request.name).await?;
     let (queue, schedule, counters) = (info.id, config_of(&spec)?.run.schedule(), info.counters);
@@ -104,6 +114,8 @@ async fn refresh(
         QueueState::Paused => schedule.is_some() || counters.ready + counters.delayed + counters.leased == 0,
     };
     if started {
+        let frontier = api.jobs.frontier(group.number(), info.name.clone());
+        budget::remember(&frontier, &request.name, &info).await.map_err(failed)?;
         set_schedule(&group, queue, &spec, schedule.is_some()).await?;
         let refresh =
             Command::SetRounds(SetRounds { queue, schedule, refresh: true, ..SetRounds::default() });
@@ -111,7 +123,7 @@ async fn refresh(
     }
     drop(turn);
     if started && info.is_head() {
-        settle(node, &info.name).await;
+        settle(&api.node, &info.name).await;
     }
     Ok(v1::RefreshJobReply { started })
 }

@@ -22,10 +22,12 @@ use dolomedes_raft::{
     command::{
         Command, NewMessage, PutStatus, QueueState, Reply,
         shards::{owner, slot_of},
+        shortfalls::SetShortfall,
     },
     group::Group,
     machine::limits::{KEY_BYTES, PUT_MESSAGES},
 };
+use dolomedes_results::fault::shortfall::Kind;
 use futures_util::future::join_all;
 use tonic::Status;
 
@@ -50,7 +52,7 @@ pub(super) async fn add(
     request: v1::AddSeedsRequest,
 ) -> Result<v1::AddSeedsReply, Status> {
     let node = &*service.0.node;
-    let v1::AddSeedsRequest { name, seeds, definition } = request;
+    let v1::AddSeedsRequest { name, seeds, definition, skipped_lines } = request;
     if seeds.len() > MAX_SEEDS {
         return Err(Status::invalid_argument(format!("send at most {MAX_SEEDS} seeds per call")));
     }
@@ -84,6 +86,14 @@ pub(super) async fn add(
         hosts: None,
         items: None,
     });
+    if let Some(count) = skipped_lines {
+        let shortfall = Kind::Seeds.at("", &format!("{count} lines of the seed file are not URLs"));
+        let set = SetShortfall { queue: info.id, subject: 0.into(), shortfall, clear: count == 0 };
+        node.submit(group.number(), Command::SetShortfall(set)).await.map_err(failed)?;
+        if total == 0 {
+            return Ok(v1::AddSeedsReply { created, ..Default::default() });
+        }
+    }
     tokio::time::timeout(service.0.node.extend(STORE_TIMEOUT), sites::store(&frontier, &name, new_sites))
         .await
         .map_err(|_| Status::unavailable("the cluster has no leader; try again"))?

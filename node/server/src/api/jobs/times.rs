@@ -32,7 +32,7 @@ impl Times for JobService {
 #[tonic::async_trait]
 impl Actions for JobService {
     async fn refresh(&self, name: &str) -> Result<(), Status> {
-        let request = Request::new(v1::RefreshJobRequest { name: name.to_owned() });
+        let request = Request::new(v1::RefreshJobRequest { name: name.to_owned(), accept_sites: Vec::new() });
         RoundService(self.0.clone()).refresh_job(request).await.map(drop)
     }
 

@@ -170,5 +170,5 @@ fn schema(rule: &str, fields: Vec<Seen>, rules: Option<&RuleVersion>) -> Schema 
         let declared = declared.iter().find(|it| it.name == field.name);
         types.push(field.into_type(declared));
     }
-    Schema::items(rule, "", &types).current()
+    Schema::items(rule, "", &types).current().with_site()
 }

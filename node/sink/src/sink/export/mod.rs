@@ -73,6 +73,15 @@ impl Rows {
     }
 }
 
+/// The cells that a format could not take as they are.
+#[derive(Clone, Copy, Default)]
+pub struct Altered {
+    /// They have got an apostrophe.
+    pub quoted: u64,
+    /// They lack their end.
+    pub cut: u64,
+}
+
 /// What to write, and how.
 pub struct Export<'a> {
     /// The rows.
@@ -97,16 +106,16 @@ impl<'a> Export<'a> {
         Self { items, rules, rule: None, job: "", is_bare: false, is_exact: false, replaces: None }
     }
 
-    /// Returns the number of cells that the format has made it alter. SQLite needs [`Self::write_sqlite`].
-    pub fn write(&self, format: Format, out: &mut (dyn Write + Send)) -> anyhow::Result<u64> {
+    /// SQLite needs [`Self::write_sqlite`].
+    pub fn write(&self, format: Format, out: &mut (dyn Write + Send)) -> anyhow::Result<Altered> {
         let mut out = BufWriter::new(out);
-        let mut altered = 0;
+        let mut altered = Altered::default();
         match format {
             Format::Jsonl => self.write_lines(&mut out)?,
             Format::Json => self.write_array(&mut out)?,
             Format::Csv => altered = self.write_csv(&mut out)?,
             Format::Parquet => self.write_parquet(&mut out)?,
-            Format::Xlsx => altered = self.write_xlsx(&mut out)?,
+            Format::Xlsx => altered.cut = self.write_xlsx(&mut out)?,
             Format::Sqlite => bail!("a database needs a file"),
         }
         out.flush()?;
@@ -137,13 +146,13 @@ impl<'a> Export<'a> {
         Ok(out.write_all(b"\n]\n")?)
     }
 
-    fn write_csv(&self, out: &mut impl Write) -> anyhow::Result<u64> {
-        let mut csv = CsvEncoder { is_exact: self.is_exact, altered: 0 };
+    fn write_csv(&self, out: &mut impl Write) -> anyhow::Result<Altered> {
+        let mut csv = CsvEncoder { is_exact: self.is_exact, ..CsvEncoder::default() };
         let mut needs_header = true;
         self.in_groups(None, &self.only_schema()?.untyped(), |table| {
             Ok(out.write_all(&csv.encode(table, std::mem::take(&mut needs_header))?)?)
         })?;
-        Ok(csv.altered)
+        Ok(Altered { quoted: csv.altered - csv.cut, cut: csv.cut })
     }
 
     fn write_parquet(&self, out: &mut (impl Write + Send)) -> anyhow::Result<()> {

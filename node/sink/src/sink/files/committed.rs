@@ -134,15 +134,18 @@ impl CommittedOffsets {
 
     /// Removes the offsets and the files below `out` that match them, for a fresh start. Modified files and files
     /// elsewhere are kept.
+    /// `before` may still read them.
     ///
     /// # Errors
     /// If `out` has another owner or writer. Nothing is removed then.
-    pub fn discard(dir: &Path, out: &Path) -> Result<()> {
+    pub fn discard(dir: &Path, out: &Path, before: impl FnOnce() -> Result<()>) -> Result<()> {
         let offsets = Self { dir: dir.to_path_buf(), start: 0 };
         let locked = OutDir::lock(out)?;
         if !locked.check_crawl(&offsets)? && locked.has_records() {
             return Err(locked.foreign());
         }
+        before()?;
+
         let out = locked.path();
         crate::sink::ownership::adopt::adopt_files(&offsets, out)?;
         crate::sink::pipeline::offset::discard(dir, out)?;

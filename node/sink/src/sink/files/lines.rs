@@ -36,9 +36,9 @@ impl LinesFile {
 
     fn file(self) -> &'static str {
         match self {
-            Self::Items => dolomedes_items::FILE,
+            Self::Items => dolomedes_results::ITEMS_FILE,
             Self::Skipped => SKIPPED_FILE,
-            Self::Gone => dolomedes_items::GONE_FILE,
+            Self::Gone => dolomedes_results::GONE_FILE,
         }
     }
 

@@ -1,6 +1,6 @@
 //! `--sink csv`: files for spreadsheets. Like the default files, they are truncated to the committed offset on resume.
 
-use std::{borrow::Cow, path::PathBuf, sync::Arc, time::Duration};
+use std::{borrow::Cow, ops::Range, path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use dolomedes_storage::file::sync_dir;
@@ -21,8 +21,11 @@ use crate::sink::{
 const BOM: &str = "\u{feff}";
 /// Spreadsheets end at row 1,048,576.
 const MAX_ROWS: u64 = 1_000_000;
-/// In UTF-16 units. Excel spills what exceeds 32,767 into new cells, where it could become a formula.
-const MAX_CELL: usize = 32_000;
+/// In UTF-16 units. Somewhere in this range, Excel spills the rest of a cell into new ones, where it could become a formula.
+const SPILL: Range<usize> = 32_700..32_800;
+/// Ends a cell that was cut.
+const CUT: char = '…';
+const SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 /// Where a new cell begins in a spreadsheet that expects semicolons, and so misreads the quotes.
 const BREAKS: [char; 3] = [';', '\n', '\r'];
 
@@ -51,6 +54,8 @@ pub(in crate::sink) struct CsvEncoder {
     pub is_exact: bool,
     /// How many cells have got an apostrophe, or were cut.
     pub altered: u64,
+    /// Those that were cut.
+    pub cut: u64,
 }
 
 impl Target for CsvFiles {
@@ -84,7 +89,11 @@ impl Csv {
             file.resume(&stream.out, offset.state.committed)?;
         }
         let suffix = stream.node.as_ref().map_or_default(|node| format!(".{node}"));
-        Ok(Self { out: stream.out.clone(), suffix, encoder: CsvEncoder { is_exact, altered: 0 } })
+        Ok(Self {
+            out: stream.out.clone(),
+            suffix,
+            encoder: CsvEncoder { is_exact, ..CsvEncoder::default() },
+        })
     }
 
     /// The index of the file that takes `table`. A new file is recorded before it is created.
@@ -141,6 +150,7 @@ impl CsvEncoder {
     fn cell<'t>(&mut self, text: &'t str) -> Cow<'t, str> {
         let cell = if self.is_exact { text.into() } else { escape(text) };
         self.altered += u64::from(cell != text);
+        self.cut += u64::from(cell != text && cell.ends_with(CUT) && !text.ends_with(CUT));
         cell
     }
 
@@ -173,24 +183,38 @@ pub(in crate::sink) fn escape(text: &str) -> Cow<'_, str> {
     }
     let mut escaped = Cow::Borrowed(text);
     if text.contains(BREAKS) || starts_formula(text) {
-        let quote = |part: &str| format!("{}{part}", if starts_formula(part) { "'" } else { "" });
         escaped = text.split_inclusive(BREAKS).map(quote).collect::<String>().into();
     }
-    if escaped.len() <= MAX_CELL {
+    if escaped.len() <= SPILL.start {
         return escaped;
     }
-    let mut units = 0;
-    let over = escaped.char_indices().find(|(_, c)| {
-        units += c.len_utf16();
-        units > MAX_CELL
-    });
-    match over {
-        Some((end, _)) => format!("{}…", &escaped[..end]).into(),
-        None => escaped,
+
+    let (head, tail) = escaped.split_at(offset_of(&escaped, SPILL.start));
+    // The spilled text has lost its quotes, so each comma begins a cell.
+    let mut cells = tail.split_inclusive(',');
+    let first = cells.next().unwrap_or_default();
+    let may_call = first[..offset_of(first, SPILL.len())].contains(SIGNS) && first.contains(['=', '(', '|']);
+    if may_call || tail.split(',').any(|cell| cell.len() > SPILL.start) {
+        return format!("{head}{CUT}").into();
     }
+    [head.to_owned(), first.to_owned()].into_iter().chain(cells.map(quote)).collect()
+}
+
+/// That of the first character which does not fit in so many UTF-16 units.
+fn offset_of(text: &str, max_units: usize) -> usize {
+    let mut units = 0;
+    let over = text.char_indices().find(|(_, c)| {
+        units += c.len_utf16();
+        units > max_units
+    });
+    over.map_or(text.len(), |(at, _)| at)
+}
+
+fn quote(part: &str) -> String {
+    format!("{}{part}", if starts_formula(part) { "'" } else { "" })
 }
 
 fn starts_formula(text: &str) -> bool {
     let visible = text.trim_start_matches(|c: char| c.is_whitespace() || c.is_control() || c == '"');
-    visible.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+    visible.starts_with(SIGNS)
 }

@@ -31,6 +31,8 @@ pub(in crate::sink) struct Stream {
     pub node: Option<String>,
     pub out: PathBuf,
     pub catalog: Catalog,
+    /// Whether even the items of the first round wait for their audit, because they replace those from before `--fresh`.
+    pub is_staged: bool,
 }
 
 /// The part of a file name that identifies the stream `id`.
@@ -94,6 +96,15 @@ impl Record {
         })
     }
 
+    fn is_of_later_round(&self) -> bool {
+        #[derive(serde::Deserialize)]
+        struct Line {
+            round: Option<u64>,
+        }
+        !self.items.is_empty()
+            && serde_json::from_slice::<Line>(&self.envelope.line).is_ok_and(|line| line.round > Some(1))
+    }
+
     /// The path and the content of its download or screenshot.
     pub(in crate::sink) fn download(&self) -> Option<(&str, Payload<'_>)> {
         let file = self.file.as_ref()?;
@@ -141,6 +152,10 @@ impl Batch {
             // A record without a page has only `gone` lines.
             if input.columns == Some(Columns::Current) && record.envelope.line.is_empty() && intake.items {
                 removals.extend([std::mem::take(&mut record.items), std::mem::take(&mut record.gone)]);
+            }
+            // A table of current items gets these when they are published.
+            if input.columns == Some(Columns::Current) && (stream.is_staged || record.is_of_later_round()) {
+                record.items = Bytes::new();
             }
             if input.columns.is_some() {
                 tables.add(entry.seq.cast_signed(), &record)?;

@@ -12,7 +12,10 @@ use std::{io::Write as _, path::Path};
 use anyhow::Context as _;
 
 pub(super) use self::rewrite::recover;
-use dolomedes_results::retention::{Access, History};
+use dolomedes_results::{
+    publication::Publication,
+    retention::{Access, History},
+};
 
 pub use self::{cutoff::Policy, plan::Plan};
 use self::{cutoff::Rounds, rewrite::Log};
@@ -50,9 +53,10 @@ pub fn prune(
     // An item's lines go before the line that says `gone`, or a crash would bring it back.
     let items =
         Vec::from_iter(open(LinesFile::Items.name())?.into_iter().chain(open(LinesFile::Gone.name())?));
+    let publication = Publication::open(out.path())?;
     let mut bytes = 0;
     for (logs, is_page) in [(items, false), (vec![records], true)] {
-        let mut history = History::new(cutoff_ms);
+        let mut history = History::new(cutoff_ms, publication.as_ref());
         for log in &logs {
             log.each_line(progress, |line| history.add(line, is_page, Access::Removable))?;
         }

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use dolomedes_netproto::wire::v1::PartHead;
 use dolomedes_results::retention::is_gone;
 
-use super::{Access, History, Policy, Rounds, part_archives::PartArchives, unix_ms};
+use super::{Access, History, Policy, Publication, Rounds, part_archives::PartArchives, unix_ms};
 use crate::{
     part::{
         Base, Block, Disk, Reader,
@@ -39,6 +39,7 @@ impl Plan {
         parts: &mut [Reader],
         own: usize,
         policy: Policy,
+        publication: Option<&Publication>,
         warc_size: u64,
         scratch: &Path,
     ) -> anyhow::Result<Option<Self>> {
@@ -64,7 +65,7 @@ impl Plan {
             return Ok(None);
         }
         for files in [&FILES[..1], &FILES[1..]] {
-            let mut history = History::new(cutoff_ms);
+            let mut history = History::new(cutoff_ms, publication);
             let mut firsts = Vec::new();
             for &file in files {
                 for (index, part) in parts.iter_mut().enumerate() {

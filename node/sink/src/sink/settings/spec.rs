@@ -53,6 +53,13 @@ pub(in crate::sink) struct Spec {
 }
 
 impl SinkConfig {
+    /// Whether a sink that is not among the `used` only appends, so that no comparison can give it the earlier items.
+    pub fn has_new_log(&self, used: &[String]) -> bool {
+        self.specs
+            .iter()
+            .any(|spec| !used.contains(&spec.name) && spec.name != "stdout" && !spec.has_current_items())
+    }
+
     /// Takes the [`row_jobs`](super::check::Checked::row_jobs) that the check has chosen.
     pub fn set_row_jobs(&mut self, jobs: std::collections::BTreeMap<String, String>) {
         self.row_jobs = jobs;

@@ -11,8 +11,12 @@ use std::ops::Range;
 use anyhow::Context as _;
 use bytes::Bytes;
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
+use dolomedes_results::publication::site_of;
 
 pub(super) use self::schema::{Column, KEY, Kind, Schema, Shape, slug};
+
+/// Below this, a number holds every integer.
+const MAX_EXACT: f64 = (1_u64 << 53) as f64;
 
 /// One value. A value that does not fit its column's type is null.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,13 +50,17 @@ pub(super) struct Table {
     text: String,
     /// The column of the job's name, which an item's line lacks, and the name's range in `text`.
     job: Option<(usize, Range<usize>)>,
+    /// The column `_site`, and that of the URL from which it is derived.
+    site: Option<(usize, usize)>,
 }
 
 impl Table {
     pub(super) fn new(schema: Schema, job: &str) -> Self {
         let text = job.to_owned();
-        let job = schema.columns.iter().position(|column| column.name == "_job").map(|at| (at, 0..job.len()));
-        Self { schema, sources: Vec::new(), rows: Vec::new(), text, job }
+        let position = |name| schema.columns.iter().position(|column| column.name == name);
+        let job = position("_job").map(|at| (at, 0..job.len()));
+        let site = position("_site").zip(position("_url"));
+        Self { schema, sources: Vec::new(), rows: Vec::new(), text, job, site }
     }
 
     /// Adds a row. Adds nothing if the line is not a JSON object.
@@ -67,9 +75,33 @@ impl Table {
         }
         let mut row = json::Row { columns, cells: &mut cells, text: &mut self.text, next: 0 };
         row.read("", line).context("the line is not a JSON object")?;
+        if let Some((site, url)) = self.site
+            && let Cell::Text(url) = &cells[url]
+        {
+            let (name, start) = (site_of(self.text(url)).to_owned(), self.text.len());
+            self.text.push_str(&name);
+            cells[site] = Cell::Text(start..self.text.len());
+        }
         self.rows.push(cells.into());
         self.sources.push(source);
         Ok(())
+    }
+
+    /// The integers of fields that have lost digits in their cells, as their lines have them.
+    pub(super) fn rounded_integers(&self) -> impl Iterator<Item = &str> {
+        self.rows().zip(&self.sources).filter_map(|(row, source)| {
+            let mut cells = row.iter().flat_map(|cell| match cell {
+                Cell::List(cells) => cells,
+                cell => std::slice::from_ref(cell),
+            });
+            let large = cells.find_map(|cell| match cell {
+                Cell::Number(number) if number.abs() >= MAX_EXACT => Some(number.abs()),
+                _ => None,
+            })?;
+            let mut integers = std::str::from_utf8(&source.line).ok()?.split(|c: char| !c.is_ascii_digit());
+            // A server shows the shortest digits that give the same number.
+            integers.find(|digits| digits.parse() == Ok(large) && **digits != large.to_string())
+        })
     }
 
     pub(super) fn row(&self, index: usize) -> &[Cell] {

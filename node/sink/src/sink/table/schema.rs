@@ -178,6 +178,12 @@ impl Schema {
         self
     }
 
+    /// The same with the site of each item.
+    pub(in crate::sink) fn with_site(mut self) -> Self {
+        self.columns.extend(fixed(&[(&["site"], Text, Required)], "_"));
+        self
+    }
+
     /// The same with only the fields, under their own names.
     pub(in crate::sink) fn bare(mut self) -> Self {
         self.columns.retain(Column::is_field);

@@ -157,13 +157,13 @@ fn a_fresh_start_removes_only_its_own_files() {
     let dirs = delivered(true);
     let notes = dirs.out().join("warc/notes.txt");
     fs::write(&notes, "mine").unwrap();
-    CommittedOffsets::discard(&dirs.offsets_dir(), &dirs.out()).unwrap();
+    CommittedOffsets::discard(&dirs.offsets_dir(), &dirs.out(), || Ok(())).unwrap();
     assert!(!dirs.pages().exists() && dirs.warcs().is_empty() && notes.exists());
     assert_eq!(fs::read_dir(dirs.offsets_dir()).unwrap().count(), 0);
 
     let dirs = delivered(false);
     fs::write(dirs.pages(), "{\"n\":1}\n{\"n\":2}\n{\"n\":9}\n").unwrap();
-    CommittedOffsets::discard(&dirs.offsets_dir(), &dirs.out()).unwrap();
+    CommittedOffsets::discard(&dirs.offsets_dir(), &dirs.out(), || Ok(())).unwrap();
     assert!(dirs.pages().exists(), "it was changed, so it stays");
 }
 

@@ -82,8 +82,14 @@ impl TestDirs {
     fn outputs(&self) -> (Outputs, Spool) {
         let (offsets, out, sinks) = (self.offsets(), self.out(), SinkConfig::default());
         let settings = SinkSettings { sinks: &sinks, out: &out, rules: None, ca_file: None };
-        let origin =
-            Origin { job: "test".into(), id: 1, node: None, spool: self.spool_dir(), checksums: None };
+        let origin = Origin {
+            keeps_earlier: false,
+            job: "test".into(),
+            id: 1,
+            node: None,
+            spool: self.spool_dir(),
+            checksums: None,
+        };
         Outputs::open(settings, origin, &offsets, self.sinks(&offsets, true).unwrap()).unwrap()
     }
 

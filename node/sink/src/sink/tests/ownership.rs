@@ -26,7 +26,7 @@ fn make_legacy(dirs: &TestDirs, out: &Path) {
 #[track_caller]
 fn assert_refused(dirs: &TestDirs, out: &Path) {
     let before = fs::read(out.join("pages.jsonl")).unwrap();
-    for result in [crawl(dirs, out, &[]), CommittedOffsets::discard(&dirs.offsets_dir(), out)] {
+    for result in [crawl(dirs, out, &[]), CommittedOffsets::discard(&dirs.offsets_dir(), out, || Ok(()))] {
         let error = result.unwrap_err().to_string();
         assert!(error.contains(out.to_str().unwrap()) && error.contains("--out"), "{error}");
     }

@@ -179,7 +179,7 @@ impl Files {
             let stamp = Stamp::read(&self.staged(name))?;
             // The combined files exist only if the user has passed --replace for them. No release without a ledger has
             // written gone.jsonl, so one that the ledger lacks is the user's.
-            let is_replaced = COMBINED.contains(&name.as_str()) && name != dolomedes_items::GONE_FILE;
+            let is_replaced = COMBINED.contains(&name.as_str()) && name != dolomedes_results::GONE_FILE;
             ensure!(
                 is_replaced || ledger.may_write(name, stamp),
                 "`{}` exists, and is modified or not from an export; move it or choose another --out",

@@ -19,6 +19,7 @@ use url::Url;
 
 use self::output::{Output, PageFormat};
 use super::{ATTEMPTS_HELP, Flags, counted};
+use crate::cli::strictness::Strictness;
 use crate::cli::{Exit, Usage, table::unless_closed};
 
 pub(in crate::cli) const FLAGS: Flags = Flags {
@@ -56,9 +57,8 @@ pub(in crate::cli) struct ScrapeArgs {
     /// Treat the pages as requested for this rule
     #[arg(long, value_name = "NAME")]
     rule: Option<String>,
-    /// Exit with 3 if the result is incomplete
-    #[arg(long)]
-    strict: bool,
+    #[command(flatten)]
+    strictness: Strictness,
     #[command(flatten)]
     options: CrawlOptions,
 }
@@ -147,13 +147,7 @@ async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output)
     if failed > 0 && total > 1 {
         eprintln!("incomplete: {failed} of {} failed", counted(total, "page"));
     }
-    Ok(if failed > 0 {
-        Exit::Failed
-    } else if args.strict && !is_complete {
-        Exit::Incomplete
-    } else {
-        Exit::Done
-    })
+    Ok(if failed > 0 { Exit::Failed } else { args.strictness.exit(is_complete) })
 }
 
 /// Fetches a page, and tries again after an error that may pass.

@@ -228,7 +228,7 @@ impl Output {
         Ok(Ok(page))
     }
 
-    /// Writes what has waited, and returns whether there is any result.
+    /// Writes what has waited, and returns whether there is a result, and all of it was written.
     pub(super) fn finish(self) -> anyhow::Result<bool> {
         let rules = self.rules().cloned();
         let Some(format) = self.format else {
@@ -243,7 +243,7 @@ impl Output {
 
         let items = match rules {
             Some(_) => CurrentItems::read(
-                Lines::of([("the items".to_owned(), self.text.into_inner()?)])?,
+                Lines::of([("the items".to_owned(), self.text.into_inner()?)])?.into(),
                 &mut |_| {},
             )?,
             None => self.rows.finish()?,
@@ -262,11 +262,11 @@ impl Output {
             return Ok(false);
         }
         let export = Export { is_bare: rules.is_none(), ..Export::new(&items, rules.as_deref()) };
-        table::write(&export, format, self.path.as_deref())?;
+        let cut = table::write(&export, format, self.path.as_deref())?;
         if let Some(path) = &self.path {
             eprintln!("{} in {}", counted(items.count(), "row"), path.display());
         }
-        Ok(true)
+        Ok(cut == 0)
     }
 }
 

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dolomedes_netproto::wire::v1::{ReadResultsRequest, ResultKind, gone_items_client::GoneItemsClient};
-use dolomedes_results::{CurrentItems, Lines, record::UrlOutcome};
+use dolomedes_results::{CurrentItems, ItemLog, Lines, record::UrlOutcome};
 use dolomedes_sink::sink::Export;
 use http::header;
 use schemars::JsonSchema;
@@ -113,6 +113,7 @@ pub(in crate::rest) async fn download(
     let versions =
         if filter.kind == Kind::Items { call.rules(call.job(&name).await?).await?.1 } else { Vec::new() };
     let _turn = call.api.downloads.acquire().await;
+    let publication = if filter.kind == Kind::Items { call.publication(&name).await? } else { None };
     let lines = gather(&call, &name, filter.kind.into()).await?;
     let (table, media_type, extension) = format.describe();
     let attachment = format!("attachment; filename=\"{name}-current.{extension}\"");
@@ -122,7 +123,7 @@ pub(in crate::rest) async fn download(
         if filter.kind == Kind::Pages {
             write_pages(&lines, &filter, &mut file)?;
         } else {
-            let mut items = CurrentItems::read(lines, &mut |_| {})?;
+            let mut items = CurrentItems::read(ItemLog { publication, ..lines.into() }, &mut |_| {})?;
             if !filter.is_empty() {
                 items.retain(|line| filter.accepts(line))?;
             }

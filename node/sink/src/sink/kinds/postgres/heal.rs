@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use anyhow::Context as _;
+use dolomedes_results::Item;
 use serde_json::{Value, json};
 use tokio_postgres::types::Type;
 
@@ -39,6 +40,8 @@ struct Expected {
     sums: Sums,
     columns: BTreeSet<String>,
     avoided: BTreeSet<(String, String)>,
+    /// The integers that a column of numbers rounds, and one of them.
+    rounded: (u64, String),
 }
 
 fn range_of(id: &str) -> &str {
@@ -59,7 +62,11 @@ pub(super) async fn in_time<T, E: Into<anyhow::Error>>(
 pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<Vec<Repairs>> {
     let mut rules: BTreeMap<String, Expected> = BTreeMap::new();
     let mut position = Position::default();
-    while let Some(block) = truth.next_block(&mut position, |_| true)? {
+    let mut has_news = false;
+    while let Some(block) = truth.next_block(&mut position, |item| {
+        has_news |= truth.is_news(item);
+        true
+    })? {
         for (rule, _) in &block.gone {
             rules.entry(slug(rule)).or_default();
         }
@@ -70,6 +77,9 @@ pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<
                 let (rows, sum) = expected.sums.entry(range_of(id).to_owned()).or_default();
                 *rows += 1;
                 *sum += i128::from(digest);
+            }
+            for integer in table.rounded_integers() {
+                expected.rounded = (expected.rounded.0 + 1, integer.to_owned());
             }
             expected.columns.extend(load.columns.into_iter().chain(load.unused));
             expected.avoided.extend(load.avoided);
@@ -95,6 +105,13 @@ pub(super) async fn run(session: &Session, truth: &Truth<'_>) -> anyhow::Result<
         // While the table is right, another crawl's rows can be told from our later ones.
         in_time(comparison.begin()).await?;
         in_time(session.client().batch_execute("COMMIT")).await?;
+        if has_news {
+            comparison.publish().await?;
+        }
+        if let (count @ 1.., integer) = expected.rounded {
+            let cause = format!("it rounds integers such as {integer}; give that field a text type");
+            comparison.remain(count, Rejected::new(), &cause);
+        }
         for ranges in comparison.differing_ranges(expected.sums).await? {
             comparison.repair(&ranges).await?;
         }
@@ -115,6 +132,21 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
+    /// Writes the rows that the last round has published. One that the server refuses is left to the comparison.
+    async fn publish(&self) -> anyhow::Result<()> {
+        let mut position = Position::default();
+        let is_wanted = |item: &Item<'_>| self.truth.is_news(item) && slug(&item.rule) == self.rule;
+        while let Some(block) = self.truth.next_block(&mut position, is_wanted)? {
+            for table in &block.tables {
+                let load = in_time(self.session.prepare(&table.schema)).await?;
+                in_time(self.session.begin(&self.truth.stream.job)).await?;
+                in_time(self.proof().claim()).await?;
+                in_time(self.commit(Write::Load(&load, table), table.sources.len())).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// In groups that fit in memory.
     async fn differing_ranges(&self, mut expected: Sums) -> anyhow::Result<Vec<HashSet<String>>> {
         let query = format!(
@@ -161,7 +193,9 @@ impl Comparison<'_> {
         let mut wrong = HashSet::new();
         let mut gone = HashMap::new();
         let mut position = Position::default();
-        while let Some(block) = self.truth.next_block(&mut position, |id| ranges.contains(range_of(id)))? {
+        while let Some(block) =
+            self.truth.next_block(&mut position, |item| ranges.contains(range_of(&item.id)))?
+        {
             for table in block.tables.iter().filter(|table| table.schema.rule.as_ref() == Some(&self.rule)) {
                 for (id, digest) in
                     digest::of_items(table, &in_time(self.session.prepare(&table.schema)).await?)
@@ -197,7 +231,7 @@ impl Comparison<'_> {
         }
         let mut position = Position::default();
         while !wrong.is_empty()
-            && let Some(block) = self.truth.next_block(&mut position, |id| wrong.contains(id))?
+            && let Some(block) = self.truth.next_block(&mut position, |item| wrong.contains(&*item.id))?
         {
             for table in &block.tables {
                 in_time(self.write(table)).await?;

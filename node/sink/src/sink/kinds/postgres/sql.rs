@@ -11,6 +11,8 @@ const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "xmin", "cmin", "xmax", "cmax", "
 /// The comment that tells our columns from those that a user has added.
 pub(super) const FIELD_COMMENT: &str = "A field of a Dolomedes rule";
 pub(super) const FIELD_TYPES: [&str; 4] = ["text", "double precision", "boolean", "timestamp with time zone"];
+/// What [`site_of`](dolomedes_results::publication::site_of) keeps of a URL.
+const SITE_PATTERN: &str = "://(?:[^/?#]*@)?(?:www[.])?([^/?#]*)";
 const REMEDY: &str = "change the table, or choose another database or `?prefix=`";
 
 /// The name, type and comment of each column of the table `$1`.
@@ -194,9 +196,13 @@ impl Names {
         }
         let definitions = definitions.join(", ");
         let columns = names.join(", ");
+        // A table of an earlier release may be in views, or belong to another role, so only its owner adds this column.
+        let has_site = schema.rule.is_some() && (existing.is_empty() || existing.contains_key("_site"));
+        let if_site = |text: String| if has_site { text } else { String::new() };
+        let site = |row: &str| format!("substring({row}._url from '{SITE_PATTERN}')");
         if existing.is_empty() {
-            changes =
-                format!("CREATE TABLE {table} ({definitions}, PRIMARY KEY ({})); {changes}", key.join(", "));
+            let (site, key) = (if_site(", _site text".to_owned()), key.join(", "));
+            changes = format!("CREATE TABLE {table} ({definitions}{site}, PRIMARY KEY ({key})); {changes}");
         }
         if schema.rule.is_none() && is_plain {
             let copy = format!("COPY {table} ({columns}) FROM STDIN");
@@ -204,7 +210,11 @@ impl Names {
         }
 
         let stage = format!("pg_temp.dolomedes_{:016x}", xxhash_rust::xxh3::xxh3_64(definitions.as_bytes()));
-        let insert = format!("INSERT INTO {table} AS t ({columns}) SELECT * FROM {stage} s");
+        let insert = format!(
+            "INSERT INTO {table} AS t ({columns}{}) SELECT *{} FROM {stage} s",
+            if_site(", _site".to_owned()),
+            if_site(format!(", {}", site("s")))
+        );
         let load = Load {
             before: format!(
                 "CREATE TEMPORARY TABLE IF NOT EXISTS {stage} ({definitions}) ON COMMIT DELETE ROWS; DELETE FROM {stage};"
@@ -231,7 +241,7 @@ impl Names {
                 unused.push(name.clone());
             }
         }
-        let updates = updates.join(", ");
+        let updates = updates.join(", ") + &if_site(format!(", _site = {}", site("excluded")));
         let upsert = |is_wanted: &str, is_newer: &str| {
             if is_plain {
                 return format!(

@@ -1,0 +1,204 @@
+//! The checks of an audit. Each compares the results of one rule with those that were last published, or with the rule's `expect`.
+
+use dolomedes_results::publication::{FieldCounts, RuleCounts};
+use dolomedes_rules::Profile;
+
+use crate::tally::Tally;
+
+/// Among fewer items, half may go or lack a field by chance.
+const MIN_ITEMS: u64 = 10;
+/// The same for all of them.
+pub(crate) const MIN_EMPTIED: u64 = 3;
+/// The lower bound that ten different values normally give.
+const MIN_DISTINCT: u32 = 7;
+/// No sale changes the prices of a site by this factor. A decimal separator that is misread does so by 100.
+const PRICE_FACTOR: f32 = 30.0;
+
+/// Whether so much has gone at once that an outage or a redesign is the likelier cause.
+pub(crate) fn is_collapse(missing: u64, had: u64) -> bool {
+    missing > had / 2
+}
+
+/// Whether a rule has lost too many of the `had` rows. `is_whole`: every page was read, so that a row which was not found is lost.
+pub(crate) fn has_lost_rows(rule: &Profile, now: &Tally, had: u64, is_whole: bool) -> bool {
+    let had = had.saturating_sub(now.dropped);
+    // New rows may have taken the place of others, as after a change of the key.
+    let fewer = had.saturating_sub(now.present() + now.kept);
+    let lost = if is_whole { fewer } else { fewer.min(now.vanished.0) };
+
+    // No page of a listing has vouched for these.
+    let has_emptied_pages = (!rule.has_each || now.pages == 0) && now.items + now.left_out == 0;
+    is_collapse(lost, had) && had >= if has_emptied_pages { MIN_EMPTIED } else { MIN_ITEMS }
+}
+
+fn share(field: &FieldCounts, counts: &RuleCounts) -> f64 {
+    field.filled as f64 / counts.items.max(1) as f64
+}
+
+fn state(field: &FieldCounts, counts: &RuleCounts) -> String {
+    format!("`{}` has a value in {} of {} items", field.name, field.filled, counts.items)
+}
+
+fn bound(rule: &Profile, field: &FieldCounts) -> Option<f64> {
+    rule.bounds.filled.iter().find(|(name, _)| *name == field.name).map(|(_, share)| *share)
+}
+
+/// Each field with its last counts.
+fn pairs<'a>(
+    now: &'a RuleCounts,
+    before: &'a RuleCounts,
+) -> impl Iterator<Item = (&'a FieldCounts, &'a FieldCounts)> {
+    now.fields
+        .iter()
+        .filter_map(|field| Some((field, before.fields.iter().find(|it| it.name == field.name)?)))
+}
+
+/// A sentence for each field that has lost too many of its values.
+pub(crate) fn emptied_fields(rule: &Profile, now: &RuleCounts, before: &RuleCounts) -> Vec<String> {
+    let mut causes = Vec::new();
+    for (field, last) in pairs(now, before) {
+        let (share, last_share) = (share(field, now), share(last, before));
+        if let Some(min) = bound(rule, field) {
+            if share < min && share < last_share {
+                causes.push(format!("{}, but {:.0} % are expected", state(field, now), min * 100.0));
+            }
+            continue;
+        }
+
+        // A field that has been this rare before comes and goes, as the old price does with a sale.
+        let is_new_low = last.shares.0 > 0.0 && share <= f64::from(last.shares.0) / 2.0;
+        let has_halved = last.filled >= MIN_ITEMS && share <= last_share / 2.0;
+        let has_emptied = last.filled == before.items && field.filled == 0;
+        if is_new_low && (has_halved || has_emptied) && now.items.min(before.items) >= MIN_EMPTIED {
+            causes.push(format!("{}, down from {} of {}", state(field, now), last.filled, before.items));
+        }
+    }
+    causes
+}
+
+/// A sentence for each way in which the values cannot be right.
+pub(crate) fn implausible_values(rule: &Profile, now: &RuleCounts, before: &RuleCounts) -> Vec<String> {
+    let mut causes = Vec::new();
+    for (field, last) in pairs(now, before) {
+        let has_varied = last.distinct >= MIN_DISTINCT && bound(rule, field) != Some(0.0);
+        if has_varied && field.distinct == 1 && field.filled >= MIN_ITEMS {
+            causes.push(format!("`{}` has the same value in all {} items", field.name, field.filled));
+        }
+    }
+    if now.items.min(before.items) < MIN_EMPTIED {
+        return causes;
+    }
+
+    if !now.currency.is_empty() && !before.currency.is_empty() && now.currency != before.currency {
+        causes.push(format!("most prices are in {}, but were in {}", now.currency, before.currency));
+    }
+    if let Some((price, last)) = now.typical_price.zip(before.typical_price)
+        && (price > last * PRICE_FACTOR || last > price * PRICE_FACTOR)
+    {
+        causes.push(format!("a typical price is {price:.2}, but was {last:.2}"));
+    }
+    causes
+}
+
+/// A sentence for each field that has too few values in the whole job. `has_had`: whether a field has ever had one.
+pub(crate) fn unfilled_fields(
+    rule: &Profile,
+    now: &RuleCounts,
+    has_had: impl Fn(&str) -> bool,
+) -> Vec<String> {
+    let mut causes = Vec::new();
+    for field in &now.fields {
+        let is_wanted = now.items >= MIN_ITEMS && !rule.bounds.optional.contains(&field.name.as_str());
+        match bound(rule, field) {
+            Some(min) if share(field, now) < min => {
+                causes.push(format!("{}, but {:.0} % are expected", state(field, now), min * 100.0));
+            }
+            None if field.filled == 0 && is_wanted && !has_had(&field.name) => causes.push(state(field, now)),
+            _ => {}
+        }
+    }
+    causes
+}
+
+/// What is wrong with the number of a rule's items in the whole job.
+pub(crate) fn item_count(rule: &Profile, now: &Tally) -> Option<String> {
+    let items = now.present();
+    match (rule.bounds.min_items, rule.bounds.max_items) {
+        (Some(min), _) if items < min => Some(format!("{items} items, but expects at least {min}")),
+        (_, Some(max)) if items > max => Some(format!("{items} items, but expects at most {max}")),
+        (None, _) if items + now.left_out == 0 => Some("no items".to_owned()),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counts(items: u64, filled: u64, distinct: u32, least_share: f32) -> RuleCounts {
+        let field = FieldCounts { name: "price".into(), filled, distinct, shares: (least_share, 1.0) };
+        RuleCounts { items, fields: vec![field], ..RuleCounts::default() }
+    }
+
+    #[test]
+    fn a_rule_must_keep_half_of_its_rows() {
+        for (has_each, had, present, vanished, is_whole, is_lost) in [
+            (false, 10, 5, 5, true, false),
+            (false, 10, 4, 6, true, true),
+            (false, 9, 1, 8, true, false),
+            (false, 3, 0, 3, true, true),
+            (false, 2, 0, 2, true, false),
+            // Its listing was read, and is empty.
+            (true, 3, 0, 3, true, false),
+            (true, 10, 0, 10, true, true),
+            // All have a new key.
+            (false, 20, 20, 20, true, false),
+            // After --fresh, nothing has vanished.
+            (false, 20, 2, 0, true, true),
+            (false, 20, 2, 0, false, false),
+        ] {
+            let mut now = Tally::default();
+            (now.pages, now.items, now.keys, now.vanished.0) = (1, present, present, vanished);
+            let rule = Profile { has_each, ..Profile::default() };
+            assert_eq!(has_lost_rows(&rule, &now, had, is_whole), is_lost, "{had} {present} {vanished}");
+        }
+    }
+
+    #[test]
+    fn a_field_must_keep_half_of_its_values_unless_it_comes_and_goes() {
+        for (before, least_share, now, is_emptied) in [
+            ((100, 100), 1.0, (60, 40), false),
+            ((100, 100), 1.0, (100, 50), true),
+            ((4, 4), 1.0, (4, 0), true),
+            ((4, 3), 0.75, (4, 0), false),
+            ((2, 2), 1.0, (2, 0), false),
+            ((100, 40), 0.4, (100, 0), true),
+            ((100, 90), 0.0, (100, 0), false),
+            ((100, 90), 0.1, (100, 10), false),
+        ] {
+            let last = counts(before.0, before.1, 0, least_share);
+            let causes = emptied_fields(&Profile::default(), &counts(now.0, now.1, 0, 0.0), &last);
+            assert_eq!(!causes.is_empty(), is_emptied, "{before:?} {now:?}");
+        }
+    }
+
+    #[test]
+    fn a_sale_is_plausible_and_a_misread_price_is_not() {
+        let offer = |price, currency: &str, distinct| RuleCounts {
+            typical_price: Some(price),
+            currency: currency.into(),
+            ..counts(20, 20, distinct, 1.0)
+        };
+        for (now, faults) in [
+            (offer(5.0, "EUR", 12), 0),
+            (offer(50.0, "", 2), 0),
+            (offer(5_000.0, "EUR", 12), 1),
+            (offer(0.5, "EUR", 12), 1),
+            (offer(550.0, "SEK", 12), 1),
+            (offer(4.95, "EUR", 1), 1),
+        ] {
+            let causes = implausible_values(&Profile::default(), &now, &offer(50.0, "EUR", 15));
+            assert_eq!(causes.len(), faults, "{now:?}");
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! What the audits have published. The lines of items are only a staging area: each site has a mark, and readers see its lines up
+//! to that version. A site that fails its audit keeps its mark. A core.
+
+use std::{collections::BTreeMap, io::Write};
+
+use anyhow::{Context as _, ensure};
+use dolomedes_machine::command::shortfalls::Shortfall;
+use serde::{Deserialize, Serialize};
+
+use crate::stored::Item;
+
+/// The format of the stored form.
+const FORMAT: u32 = 7;
+
+/// The host of a canonical URL without `www.`, and its port unless that is the default.
+pub fn site_of(url: &str) -> &str {
+    let rest = url.split_once("://").map_or("", |(_, rest)| rest);
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    authority.rsplit('@').next().unwrap_or_default().trim_prefix("www.")
+}
+
+/// The result of the last audit of a crawl or job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Publication {
+    /// Rises with each audit, and is 0 before the first.
+    pub number: u64,
+    /// When it was made, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The highest version that it knows of.
+    pub upto: u64,
+    /// Identifies the options of a standalone crawl, so that `--fresh` can tell whether it repeats that crawl.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub recipe: String,
+    /// By name. The lines of any other site are provisional: it has no rows yet that they could harm.
+    #[serde(skip)]
+    pub sites: BTreeMap<String, Site>,
+}
+
+/// One site in a [`Publication`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Site {
+    /// Readers see its lines up to this version. `None` from `--fresh` until it passes an audit.
+    pub mark: Option<u64>,
+    /// The same before the round of its last audit.
+    pub mark_before: Option<u64>,
+    /// That round.
+    pub round: u64,
+    /// Whether readers also see its rows from before `--fresh`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_earlier: bool,
+    /// The rows that readers see.
+    pub rows: u64,
+    /// When it last passed an audit, in Unix milliseconds.
+    pub published_ms: u64,
+    /// What the next audit compares with.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub counts: Vec<RuleCounts>,
+    /// When those were counted.
+    pub counted_ms: u64,
+    /// Present if it has failed its last audit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Box<Hold>>,
+    /// The pages that the last round could not read.
+    pub failed_pages: u64,
+    /// Why it is held, or else what it lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Shortfall>,
+}
+
+/// Why readers do not see the last round of a site.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Hold {
+    /// The first audit in a row that it has failed, in Unix milliseconds.
+    pub since_ms: u64,
+    /// Those of the round that is held.
+    pub counts: Vec<RuleCounts>,
+    /// Whether the user has said that these are right.
+    pub is_accepted: bool,
+}
+
+/// The rows of one rule on one site.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleCounts {
+    /// Its name.
+    pub rule: String,
+    /// Without duplicates.
+    pub rows: u64,
+    /// The items whose fields were counted.
+    pub items: u64,
+    /// Empty for very few items.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<FieldCounts>,
+    /// That of most prices, or empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub currency: String,
+    /// Their geometric mean.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub typical_price: Option<f32>,
+}
+
+/// The values of one field.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FieldCounts {
+    /// Its name.
+    pub name: String,
+    /// The items that have a value.
+    pub filled: u64,
+    /// A lower bound on its different values.
+    pub distinct: u32,
+    /// The lowest and the highest share of items with a value in any published round, from 0 to 1.
+    pub shares: (f32, f32),
+}
+
+/// What users are told about a site.
+#[derive(Serialize)]
+pub struct SiteView<'a> {
+    /// Its name.
+    pub site: &'a str,
+    /// See [`Site::state`].
+    pub state: &'static str,
+    /// Those that readers see.
+    pub rows: u64,
+    /// RFC 3339.
+    pub published_at: String,
+    /// RFC 3339.
+    pub held_since: Option<String>,
+    /// The rows of the round that is held.
+    pub held_rows: Option<u64>,
+    /// See [`Site::failed_pages`].
+    pub failed_pages: u64,
+    /// See [`Site::findings`].
+    pub findings: &'a [Shortfall],
+}
+
+/// The first line of the stored form. Each further line has a name and a [`Site`].
+#[derive(Serialize, Deserialize)]
+struct Head<P> {
+    format: u32,
+    sites: usize,
+    #[serde(flatten)]
+    publication: P,
+}
+
+impl Site {
+    /// `published`, `incomplete`, `held` or `accepted`.
+    pub fn state(&self) -> &'static str {
+        match &self.hold {
+            Some(hold) if hold.is_accepted => "accepted",
+            Some(_) => "held",
+            None if self.findings.is_empty() => "published",
+            None => "incomplete",
+        }
+    }
+
+    /// Whether the user has accepted the round that is held.
+    pub fn is_accepted(&self) -> bool {
+        self.hold.as_ref().is_some_and(|hold| hold.is_accepted)
+    }
+}
+
+impl Publication {
+    /// Whether the line of an item was published before the round of the last audit, so that it replaces the older ones for good.
+    pub fn is_settled(&self, item: &Item<'_>) -> bool {
+        let site = self.sites.get(site_of(&item.url));
+        site.is_none_or(|site| site.mark_before >= Some(item.version.unwrap_or(0)))
+    }
+
+    /// Each site as users see it.
+    pub fn views(&self) -> impl Iterator<Item = SiteView<'_>> {
+        self.sites.iter().map(|(name, site)| SiteView {
+            site: name,
+            state: site.state(),
+            rows: site.rows,
+            published_at: rfc3339(site.published_ms),
+            held_since: site.hold.as_ref().map(|hold| rfc3339(hold.since_ms)),
+            held_rows: site.hold.as_ref().map(|hold| hold.counts.iter().map(|counts| counts.rows).sum()),
+            failed_pages: site.failed_pages,
+            findings: &site.findings,
+        })
+    }
+
+    /// The site with this name, or that of this URL.
+    pub fn find(&self, wanted: &str) -> anyhow::Result<&str> {
+        let wanted = wanted.to_lowercase();
+        let name = if wanted.contains("://") { site_of(&wanted) } else { wanted.trim_prefix("www.") };
+        let found = self.sites.get_key_value(name.trim_suffix("/"));
+        Ok(found.with_context(|| format!("there is no site `{name}`; `sites` lists them"))?.0)
+    }
+
+    /// Makes the held round of a site the one that the next audit compares with.
+    pub fn accept(&mut self, wanted: &str) -> anyhow::Result<()> {
+        let name = self.find(wanted)?.to_owned();
+        let hold = self.sites.get_mut(&name).and_then(|site| site.hold.as_mut());
+        hold.with_context(|| format!("`{name}` is not held, so there is nothing to accept"))?.is_accepted =
+            true;
+        Ok(())
+    }
+
+    /// Writes the stored form.
+    pub fn write_to(&self, out: &mut impl Write) -> std::io::Result<()> {
+        serde_json::to_writer(
+            &mut *out,
+            &Head { format: FORMAT, sites: self.sites.len(), publication: self },
+        )?;
+        for entry in &self.sites {
+            out.write_all(b"\n")?;
+            serde_json::to_writer(&mut *out, &entry)?;
+        }
+        out.write_all(b"\n")
+    }
+
+    /// Reads the stored form.
+    pub fn read_from(input: impl std::io::BufRead) -> anyhow::Result<Self> {
+        let mut lines = input.lines();
+        let first = lines.next().context("it is empty")??;
+        let Head::<Self> { format, sites, mut publication } = serde_json::from_str(&first)?;
+        ensure!(format == FORMAT, "it has format {format}, which this release does not know");
+        for line in lines {
+            let (name, site) = serde_json::from_str(&line?)?;
+            publication.sites.insert(name, site);
+        }
+        ensure!(publication.sites.len() == sites, "it lacks some of its {sites} sites");
+        Ok(publication)
+    }
+}
+
+fn rfc3339(unix_ms: u64) -> String {
+    let time = chrono::DateTime::from_timestamp_millis(unix_ms.cast_signed()).unwrap_or_default();
+    time.to_rfc3339_opts(chrono::SecondsFormat::Secs, true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_site_is_a_host_with_its_port() {
+        for (url, site) in [
+            ("https://www.shop.example/p?next=http://other/", "shop.example"),
+            ("http://me:a%40b@shop.example:8080/@me", "shop.example:8080"),
+            ("http://[::1]:80?x", "[::1]:80"),
+            ("", ""),
+        ] {
+            assert_eq!(site_of(url), site);
+        }
+    }
+
+    #[test]
+    fn the_stored_form_is_read_whole_or_not_at_all() {
+        let site = Site { mark: Some(u64::MAX), hold: Some(Box::default()), ..Site::default() };
+        let sites = [("a".to_owned(), site), ("b".to_owned(), Site::default())].into();
+        let publication = Publication { number: 2, upto: u64::MAX, sites, ..Publication::default() };
+        let mut bytes = Vec::new();
+        publication.write_to(&mut bytes).unwrap();
+        assert_eq!(Publication::read_from(&bytes[..]).unwrap(), publication);
+        for end in 0..bytes.len() - 1 {
+            assert!(Publication::read_from(&bytes[..end]).is_err(), "{end}");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! `job sites --accept`: takes the held rounds of some sites for right, and has the job audited again without fetching a page.
+
+use dolomedes_crawl::publication::checkpoints::Turn;
+use dolomedes_raft::{command::reconcile::Step, version::SITES_VERSION};
+use tonic::Status;
+
+use super::queue_name;
+use crate::{
+    api::Api,
+    jobs::frontiers::{reopen, settle},
+    rpc::{failed, no_job},
+};
+
+pub(super) async fn accept(api: &Api, job: &str, sites: &[String]) -> Result<(), Status> {
+    api.rpc.require(SITES_VERSION, "`job sites --accept`").await?;
+    let frontiers = api.jobs.frontiers(job).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
+    let queue = queue_name(job);
+    let head = api.jobs.frontier(api.node.group_of(&queue), queue.clone());
+    let unavailable = |error: anyhow::Error| Status::unavailable(format!("{error:#}"));
+
+    let turn = Turn::take(&head, job).await.map_err(unavailable)?;
+    let mut publication = turn.read().await.map_err(unavailable)?.unwrap_or_default();
+    for site in sites {
+        publication.accept(site).map_err(|error| Status::failed_precondition(error.to_string()))?;
+    }
+    if !turn.replace(&publication).await.map_err(unavailable)? {
+        return Err(Status::aborted("the job has just had another audit; look at its sites again"));
+    }
+
+    for (_, (group, id)) in frontiers.all {
+        api.node.submit(group, Step::Request(()).to_command(id)).await.map_err(failed)?;
+    }
+    if frontiers.info.is_head() {
+        reopen(&api.node, &queue).await.map_err(failed)?;
+        settle(&api.node, &queue).await;
+    }
+    Ok(())
+}
