@@ -160,11 +160,14 @@ pub(super) fn from_examples(
     }
     let single: Vec<_> = wanted.iter().map(|example| find(page, None, 0, example)).collect();
     let mut rule = Rule { name: "item".into(), comment: "From your examples.".into(), ..Rule::default() };
-    // A heading, a label or structured data is about the page itself.
+    // A heading, a label or structured data is about the page itself. A label that is another example is part of an entry.
     let is_of_page = |found: &Found| {
-        found.field.selector.contains("json-ld") && found.rank == Rank::Data
-            || found.field.selector.contains("h1")
-            || found.rank == Rank::Label && !found.field.selector.contains("//td[")
+        let selector = &found.field.selector;
+        let follows_example =
+            examples.iter().any(|(_, text)| selector.contains(&format!("=\"{}\"]", text.trim())));
+        selector.contains("json-ld") && found.rank == Rank::Data
+            || selector.contains("h1")
+            || found.rank == Rank::Label && !selector.contains("//td[") && !follows_example
     };
     let may_be_list = !single.iter().flatten().any(is_of_page);
     match may_be_list.then(|| list(page, &wanted)).flatten() {

@@ -177,9 +177,7 @@ impl<'l> Learner<'l> {
         let old_css = |field: &Field| self.field_yaml(field)?.get("css")?.json().as_str().map(str::to_owned);
         let fields = Vec::from_iter(self.rule.written_fields());
         let mut selectors = Vec::from_iter(fields.iter().map(|field| old_css(field)));
-        if self.each.is_some()
-            || !selectors.iter().flatten().any(|css| css.contains(":not(") && css.contains(" *"))
-        {
+        if self.each.is_some() || !selectors.iter().flatten().any(|css| css.trim().contains([' ', '>'])) {
             return;
         }
 

@@ -39,7 +39,7 @@ pub(super) fn pattern(own: &Url, link: &Url) -> Option<String> {
     Some(format!("{pattern}/{}([/?]|$)", regex::escape(view)))
 }
 
-/// The patterns that the pages of two items share, unless a page with such an address has an item of its own.
+/// The patterns that the pages of two items share, or whose page repeats an item, unless such a page has an item of its own.
 pub(super) fn of(rule: &Rule, pages: &[Page<'_>]) -> Vec<String> {
     let mut counts = BTreeMap::<String, u32>::new();
     let with_item = Vec::from_iter(pages.iter().filter(|page| !items(rule, &[**page]).is_empty()));
@@ -57,7 +57,11 @@ pub(super) fn of(rule: &Rule, pages: &[Page<'_>]) -> Vec<String> {
         let known = Vec::from_iter(own.into_iter().flat_map(|page| items(rule, &[*page])));
         views.into_iter().flat_map(|page| items(rule, &[*page])).any(|item| !known.contains(&item))
     };
-    let shared = counts.into_iter().filter(|(_, count)| *count > 1).map(|(pattern, _)| pattern);
+    let was_tried = |pattern: &str| {
+        regex::Regex::new(pattern).is_ok_and(|it| with_item.iter().any(|page| it.is_match(page.url.as_str())))
+    };
+    counts.retain(|pattern, count| *count > 1 || was_tried(pattern));
+    let shared = counts.into_keys();
     let filters = BTreeSet::from_iter(pages[1..].iter().flat_map(|listing| filters(listing, pages[0].url)));
     shared.chain(filters).filter(|pattern| !has_item(pattern)).collect()
 }

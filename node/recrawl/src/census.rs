@@ -195,6 +195,8 @@ pub struct Census {
     pub(crate) has_orphans: bool,
     /// Whether a page that makes requests has needed a further attempt in this pass.
     pub(crate) has_retried_parent: bool,
+    /// The files that an earlier pass could not download, each with the position of its queue.
+    pub(crate) failed_downloads: Vec<(u8, Fingerprint)>,
     /// Those whose records are all lost.
     pub(crate) lost_workers: Vec<u64>,
     /// The output may lack every item that was last claimed before this round.
@@ -263,6 +265,11 @@ impl Census {
         let root = roots.of(&entry);
         let is_reached = root.is_some_and(|root| root != Root::Known);
         let stock = Stock::take(&mut entry);
+        if let Some(Stock { history, .. }) = stock.as_ref().filter(|stock| stock.latest.is_failed_download) {
+            let is_due = status.backlog.since.is_some_and(|since| history.at < since);
+            return self.failed_downloads.extend(is_due.then_some((shard, entry.page)));
+        }
+
         let site = self.sites.position(pass, stock.as_ref().map_or("", |stock| &stock.latest.url));
         let mut page = Page::unvisited(entry.page, shard, site, root, entry.reach());
         let Some(stock) = stock else {

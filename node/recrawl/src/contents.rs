@@ -91,6 +91,9 @@ pub struct Contents {
     /// Whether the site had set cookies for it, in a crawl whose refreshes walk from the start.
     #[prost(bool, tag = "20")]
     pub has_cookies: bool,
+    /// Whether it is a file whose download has failed, and that no later round would request by itself.
+    #[prost(bool, tag = "21")]
+    pub is_failed_download: bool,
 }
 
 /// Where a page is in its listing, and when it was read.

@@ -246,6 +246,10 @@ impl<'a> Review<'a> {
             }
         }
 
+        for &(shard, page) in &census.failed_downloads {
+            edits[usize::from(shard)].push(PageEdit { page, repeat: true, ..PageEdit::default() });
+        }
+
         if unsettled > 0 {
             census.shortfalls.add(
                 unsettled,

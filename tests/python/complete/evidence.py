@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kit import Cluster, Site, equal, html, json_response, links, redirect
+from kit import Cluster, Response, Site, equal, html, json_response, links, redirect
 from render.harness import LOCAL, json_lines, rule_file
 from tables.harness import Postgres
 from tasks.harness import Folder
@@ -38,7 +38,7 @@ def test_a_moved_site_is_missing_unless_it_is_followed():
 
 def test_a_gate_on_every_page_is_missing_until_it_is_accepted():
     folder, site = Folder(), Site({"/": html(links(*PATHS))}, default=html("<h1>Are you 18?</h1>"))
-    equal([kinds(site.url(), "--refresh", "--rules", rule_file({"name": "page", "fields": {"text": {"css": "body"}}}), *more, folder=folder) for more in ([], [], ["--accept-gone"], [])], [["same_answer"]] * 2 + [[]] * 2)
+    equal([kinds(site.url(), "--refresh", *more, folder=folder) for more in ([], [], ["--accept-gone"], [])], [["same_answer"]] * 2 + [[]] * 2)
 
 
 @pytest.mark.parametrize(("link", "expected"), [("/story?sid={}", ["links_merged"]), ("/{}?sid={}", []), ("http://other.test/?sid={}", [])])
@@ -114,3 +114,23 @@ def test_a_rounded_integer_is_a_shortfall(number, expected):
     rule = rule_file({"name": "row", "fields": {"id": {"json": "$.id", "type": "number"}}})
     equal(kinds(site.url(), "--rules", rule, "--sink", Postgres().url, folder=folder), expected)
     equal(json_lines(folder.run("items").stdout)[0]["data"]["id"], number)
+
+
+@pytest.mark.parametrize("key", [{"key": ["name"]}, {}])
+def test_a_failed_download_is_tried_in_each_round(key):
+    folder, site = Folder(), Site({"/": html("<h1>Desk</h1><img src=/desk.png>"), "/desk.png": Response(status=500)})
+    fields = {"name": {"css": "h1"}, "image": {"css": "img", "type": "url", "download": True}}
+    arguments = [site.url(), "--rules", rule_file({"name": "desk", "fields": fields, **key}), "--refresh", "--only-changes"]
+    equal([kinds(*arguments, folder=folder) for _ in range(5)], [["status_500"]] * 5)
+
+    site.routes["/desk.png"] = Response("picture", "image/png")
+    site.log.clear()
+    equal(([kinds(*arguments, folder=folder) for _ in range(2)], len(site.requests("/desk.png"))), ([[], []], 1))
+    assert json_lines(folder.run("items").stdout)[0]["data"]["image"]
+
+
+@pytest.mark.parametrize(("form", "step", "expected"), [("/list/{}", 1, ["listing_broken"]), ("/2026/s{}.html", 1, ["listing_broken"]), ("/list/{}", 7, [])])
+def test_a_next_page_that_is_missing_breaks_its_listing(form, step, expected):
+    site = Site({form.format(at): html(f"<li>{at}a<li>{at}b<a rel=next href={form.format(at + step)}>Next</a>") for at in (9 - step, 9)})
+    rule = {"name": "entry", "each": {"css": "li"}, "fields": {"text": {"css": ":scope"}}, "follow": [{"css": "a"}]}
+    equal(kinds(site.url(form.format(9 - step)), "--rules", rule_file(rule)), expected)

@@ -119,3 +119,45 @@ def test_seeds_that_differ_only_in_their_route_get_a_warning():
     site = Site({"/": html("one page")})
     child = Crawl(site.url("/#/a"), site.url("/#/b"), "--json").start().finish()
     assert json.loads(child.stdout)["pages"] == 1 and "--render always" in child.stderr
+
+
+def drafted(url, **examples):
+    options = [f"--example={name}={value}" for name, value in examples.items()]
+    return write_file("drafted.yaml", dolomedes("rules", "init", url, *options, *LOCAL, "--delay", "0").finish().stdout)
+
+
+def prices(crawl):
+    return {(it["data"]["name"], it["data"]["price"]) for it in json_lines(dolomedes("items", crawl.out).finish().stdout)}
+
+
+@pytest.mark.parametrize("view", ["reviews/new/", "print", "gallery/1"])
+def test_one_view_that_repeats_the_item_is_enough_to_leave_such_pages_out(view):
+    site = Site({"/": html(links("/aisle")), "/aisle": html(links(*(f"/goods/{n}/" for n in range(4))))})
+    for number in range(4):
+        facts = f"<h1>Desk {number}</h1><p class=price>£2{number}.50</p>"
+        site.routes |= {f"/goods/{number}/": html(links("/", f"/goods/{number}/{view}") + facts), f"/goods/{number}/{view}": html(facts)}
+    crawl = Crawl(site.url(), "--rules", drafted(site.url("/goods/0/"), name="Desk 0", price=20.5), "--strict").run()
+    assert len(json_lines(dolomedes("items", crawl.out).finish().stdout)) == 4
+
+
+@pytest.mark.parametrize(("outer", "entry"), [("dl", "<dt>{}<dd>£{}"), ("dl", "<div><dt>{}<dd>£{}</div>"), ("table", "<tr><th>{}<td>£{}")])
+def test_a_name_that_stands_like_a_label_begins_an_entry(outer, entry):
+    wanted = [(f"Desk {letter}", 20.25 + n) for n, letter in enumerate("ABCDEF")]
+    site = Site({"/": html(f"<{outer}>{''.join(entry.format(*row) for row in wanted)}</{outer}>")})
+    crawl = Crawl(site.url(), "--rules", drafted(site.url(), name="Desk A", price=20.25)).run()
+    assert prices(crawl) == set(wanted)
+
+
+@pytest.mark.parametrize("css", [".buy .price", ".buy>.price", "div.buy p.price"])
+def test_a_repair_keeps_a_price_in_the_box_of_its_product(css):
+    site = shop()
+    fields = {"name": {"css": "h1"}, "price": {"css": f"{css}", "type": "number", "regex": r"£(\S+)$"}}
+    file = write_file("shop.yaml", json.dumps({"rules": [{"name": "desk", "match": {"url": r"desk_\d+/$"}, "key": ["name"], "fields": fields}]}))
+    crawl = Crawl(site.url(), "--rules", file, "--refresh").run()
+    before = prices(crawl)
+    site.routes |= {f"/shop/desk_{n}/": desk(n, "offer", "amount") for n in range(COUNT)}
+    crawl.start().finish(0)
+    repaired = file.with_name("new.yaml")
+    dolomedes("rules", "repair", file, crawl.out, "--write", repaired, *LOCAL, "--delay", "0").finish()
+    repaired.replace(file)
+    assert prices(crawl.run()) == before and (f"Desk {COUNT - 1}", None) in before, file.read_text()

@@ -131,7 +131,6 @@ pub fn job(
     );
     if options.rules.is_none() && options.rules_text.is_none() {
         ensure!(options.arg.is_empty(), "--arg sets a value in the rules; add --rules");
-        ensure!(!options.accept_gone, "--accept-gone applies to items; add --rules");
         ensure!(!options.drop_excluded, "--drop-excluded applies to items; add --rules");
         ensure!(!options.only_changes, "--only-changes selects items; add --rules");
         ensure!(options.change_by != Some(ChangeBy::Items), "--change-by items compares items; add --rules");

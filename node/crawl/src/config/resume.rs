@@ -154,7 +154,7 @@ impl JobSpec {
             let new = self.last_run.get(&flag).filter(|new| **new != old)?;
             Some(format!(
                 "warning: --{flag} is now {new}, but was {old} in the last run; the earlier records stay as they \
-                 are, so pass --fresh if all must match"
+                 are until their pages are read again, as with --refresh"
             ))
         };
         before.into_iter().filter_map(warning).collect()

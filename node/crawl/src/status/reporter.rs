@@ -60,7 +60,7 @@ impl Reporter {
         }
         match &record.redirect_to {
             Some(target) => self.warn_of_seed(work, format_args!(
-                "redirects to another site, {target}, which is not followed; add that URL as a seed to crawl it"
+                "redirects to another site, {target}, which is not followed; make that URL the seed to crawl it"
             )),
             None => self.warn_of_seed(work, format_args!(
                 "has only links that are out of scope or skipped; see --scope, --include and --exclude, or ask `dolomedes why`"

@@ -83,6 +83,8 @@ pub(crate) struct Audit {
     pub round: u64,
     /// Whether that has visited every URL.
     pub(super) is_finished: bool,
+    /// Whether every visit has a record. Then only `gone` lines were lost, which reconciliation writes again.
+    pub(super) has_all_records: bool,
 }
 
 impl Audit {
@@ -119,7 +121,9 @@ impl Audit {
                 }
                 Cause::Damaged(cause) => account.add(hole.records, Kind::RecordsDamaged.at("", cause)),
                 // In the first round, only records are not fetched again that a later one has replaced.
-                Cause::Lost if self.round > 0 => account.add(hole.records, Kind::RecordsLost.at("", LOST)),
+                Cause::Lost if self.round > 0 && !self.has_all_records => {
+                    account.add(hole.records, Kind::RecordsLost.at("", LOST))
+                }
                 Cause::Lost | Cause::SetAside => {}
             }
         }

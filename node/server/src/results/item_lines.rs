@@ -54,7 +54,7 @@ impl Store {
     }
 
     /// The records that a job has committed in all its rounds.
-    async fn results_of(&self, job: &str) -> anyhow::Result<u64> {
+    pub(super) async fn results_of(&self, job: &str) -> anyhow::Result<u64> {
         let frontiers = self.jobs.frontiers(job).await?.context("the job no longer exists")?;
         let mut results = 0u64;
         for (name, (group, _)) in frontiers.all {

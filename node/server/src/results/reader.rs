@@ -55,27 +55,32 @@ impl Store {
         let (info, spec) = self.node.queue(group, &name).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
         let (loss_round, losses) = Spec::read(&spec).map_or_default(|it| (it.history.loss_round, it.losses));
 
-        let holes = self.holes(&copies, job).await?;
+        let (holes, records) = self.holes(&copies, job).await?;
         if holes.is_empty() && loss_round == 0 {
             return Ok(Audit::default());
         }
         let query = Query { survey: Some(Default::default()), ..Query::of(&name) };
         let surveyed = self.node.shard_report(group, query).await.map_err(failed)?.surveyed;
         let round = surveyed.map_or(0, |it| it.status.round);
-        Ok(Audit { holes, losses, loss_round, round, is_finished: info.state == QueueState::Finished })
+        let results =
+            self.results_of(job).await.map_err(|error| Status::unavailable(format!("{error:#}")))?;
+        let is_finished = info.state == QueueState::Finished;
+        Ok(Audit { holes, losses, loss_round, round, is_finished, has_all_records: records >= results })
     }
 
-    async fn holes(&self, copies: &Copies, job: &str) -> Result<Vec<Hole>, Status> {
+    /// Returns the records that can be read, too.
+    async fn holes(&self, copies: &Copies, job: &str) -> Result<(Vec<Hole>, u64), Status> {
         let request = Request::new(v1::ListCopiesRequest { job: job.to_owned(), ..Default::default() });
-        let mut holes = Vec::new();
+        let (mut holes, mut records) = (Vec::new(), 0_u64);
         for view in copies.list_copies(request).await?.into_inner().parts.into_iter().map(View::from) {
+            records = records.saturating_add(if view.is_void() { 0 } else { view.best().records });
             let Some(hole) = Hole::of(&view) else { continue };
             let part = Part::of(&view.id());
             let delivered =
                 self.node.delivered_upto(part.job.0, worker(part.origin, part.job)).await.map_err(failed)?;
             holes.extend((!hole.is_delivered(delivered)).then_some(hole));
         }
-        Ok(holes)
+        Ok((holes, records))
     }
 
     /// Prepares to read the lines of a job.

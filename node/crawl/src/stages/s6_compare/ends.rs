@@ -62,6 +62,19 @@ fn differs_in_one_parameter(page: &Url, link: &Url) -> bool {
     page.path() == link.path() && others.count() == 1
 }
 
+/// Whether the link is the page's URL with one number raised by one, as from `/list/2` to `/list/3`.
+fn counts_on(page: &Url, link: &Url) -> bool {
+    fn runs(url: &Url) -> Vec<&[u8]> {
+        url.as_str().as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit()).collect()
+    }
+    let number = |digits| str::from_utf8(digits).ok()?.parse::<u64>().ok();
+    let (page, link) = (runs(page), runs(link));
+    let differing = Vec::from_iter(page.iter().zip(&link).filter(|(own, other)| own != other));
+    let [(own, other)] = differing[..] else { return false };
+    page.len() == link.len()
+        && number(own).zip(number(other)).is_some_and(|(own, other)| other.checked_sub(own) == Some(1))
+}
+
 /// Whether a quoted attribute ends with this text.
 fn has_link(body: &[u8], end: &str) -> bool {
     !end.is_empty()
@@ -238,7 +251,7 @@ impl Ends {
             Vec::from_iter(links.chain(output.found.requests.iter().map(|it| (&it.url, &it.request))));
         // A rule that follows nothing else names the next page, whatever that calls its position.
         if let [(url, request)] = links[..]
-            && differs_in_one_parameter(&plan.work.url, url)
+            && (differs_in_one_parameter(&plan.work.url, url) || counts_on(&plan.work.url, url))
             && rules.rules.meant_for(url, request).iter().any(|(name, _)| *name == listed.rule)
         {
             add(url, request, Promise::Link(plan.round()));

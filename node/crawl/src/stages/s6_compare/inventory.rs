@@ -48,6 +48,14 @@ fn series(plan: &Plan<'_>) -> u64 {
     hash
 }
 
+/// Has the reconciliation of the next round try the file again.
+pub(super) fn of_failed_download(plan: &Plan<'_>) -> Inventory {
+    let contents =
+        Contents { is_failed_download: true, url: plan.work.task.url.clone(), ..Contents::default() };
+    let contents = contents.encode_to_vec().into();
+    Inventory { coverage: Coverage::Partial.into(), attempt: plan.attempt(), contents }
+}
+
 impl Found {
     /// Call it before the keys are claimed and the downloads are added to `links`.
     pub(crate) fn new(

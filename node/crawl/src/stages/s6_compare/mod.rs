@@ -31,7 +31,7 @@ use crate::{
         contents::short,
         error_code::ErrorCode,
         memory::{Body, Found, redirect_key},
-        shortfall::Kind,
+        shortfall::{Kind, is_intended},
         task::TaskKind,
     },
     stages::{Draft, End, Links, s1_plan::Plan},
@@ -141,8 +141,12 @@ impl Comparer {
         links: &mut Links,
         draft: &mut Draft,
     ) -> Option<Inventory> {
-        let is_page = !plan.is_last() && plan.request().download.is_none();
-        let rules = rules.filter(|_| is_page)?;
+        let rules = rules.filter(|_| !plan.is_last())?;
+        if plan.request().download.is_some() {
+            // Without --only-changes, the item requests its files in every round.
+            let has_failed = self.only_changes && end.error().is_some_and(|code| !is_intended(code));
+            return has_failed.then(|| inventory::of_failed_download(plan));
+        }
         let found = reading.found.take().unwrap_or_default();
         let expected = (self.ends.expected(plan, rules), self.ends.awaited(plan).is_some());
         let source = plan.source(&self.links, self.reporter.now_ms());
