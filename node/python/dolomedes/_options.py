@@ -112,7 +112,7 @@ class SharedOptions(TypedDict, total=False):
     full: bool
     """Download every page of a recrawl, without conditional requests."""
     max_validator_age: Duration
-    """Trust a page's ETag and Last-Modified only this long after its last download, such as 7d [default: no limit]."""
+    """Trust a page's ETag and Last-Modified only this long after its last download, such as 2d [default: 7 to 30 days, by page]."""
     max_pages: int
     """Stop after this many pages; redirects do not count."""
     max_depth: int

@@ -26,8 +26,9 @@ pub(crate) fn has_lost_rows(rule: &Profile, now: &Tally, had: u64, is_whole: boo
     let fewer = had.saturating_sub(now.present() + now.kept);
     let lost = if is_whole { fewer } else { fewer.min(now.vanished.0) };
 
-    // No page of a listing has vouched for these.
-    let has_emptied_pages = (!rule.has_each || now.pages == 0) && now.items + now.left_out == 0;
+    // A short listing may well be empty, but only its own page can vouch for that.
+    let has_listing = rule.has_each && now.pages > 0 && (now.unlisted > 0 || now.vanished.0 == 0);
+    let has_emptied_pages = !has_listing && now.items + now.left_out == 0;
     is_collapse(lost, had) && had >= if has_emptied_pages { MIN_EMPTIED } else { MIN_ITEMS }
 }
 
@@ -159,9 +160,17 @@ mod tests {
         ] {
             let mut now = Tally::default();
             (now.pages, now.items, now.keys, now.vanished.0) = (1, present, present, vanished);
+            now.unlisted = vanished;
             let rule = Profile { has_each, ..Profile::default() };
             assert_eq!(has_lost_rows(&rule, &now, had, is_whole), is_lost, "{had} {present} {vanished}");
         }
+    }
+
+    #[test]
+    fn another_page_does_not_vouch_for_the_rows_of_missing_pages() {
+        let mut now = Tally::default();
+        (now.pages, now.vanished.0) = (1, 3);
+        assert!(has_lost_rows(&Profile { has_each: true, ..Profile::default() }, &now, 3, true));
     }
 
     #[test]

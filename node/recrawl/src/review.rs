@@ -105,6 +105,7 @@ impl<'a> Review<'a> {
         let is_kept = matches!(fate, Fate::Held(_)) && !is_present && !has_vanished;
         let owner = self.census.page(short(entry.row.owner));
         let is_dropped = owner.is_some_and(|page| page.state == State::Unread(Obstacle::Exclusion));
+        let has_page = owner.is_some_and(|page| page.state == State::Read);
         let mut shortfall = None;
         // `Edit::Rewrite` leaves an empty digest.
         let lacks_line = wanted.is_some() || (!is_unkeyed && entry.row.digest.as_deref() == Some(&[]));
@@ -172,6 +173,7 @@ impl<'a> Review<'a> {
                     tally.dropped += 1;
                 } else if has_vanished {
                     count_example(&mut tally.vanished, 1, url);
+                    tally.unlisted += u64::from(has_page);
                 }
             });
         }

@@ -27,6 +27,8 @@ pub(crate) struct Tally {
     pub kept: u64,
     /// Those that have vanished from the site, and the URL of one.
     pub vanished: (u64, String),
+    /// Those of them whose page is still there.
+    pub unlisted: u64,
     /// Those of them that stay, although their site passes.
     pub unconfirmed: u64,
     /// Those that the user has excluded and dropped.

@@ -75,7 +75,7 @@ def test_a_short_post_is_without_its_sidebar(layout):
 
 
 def test_csv_counts_the_cells_that_it_alters_or_keeps_them():
-    values = ["- boots\n- a net", "x" * 40_000, "plain", "-3"]
+    values = ["- boots\n- a net", "=" * 40_000, "plain", "-3"]
     site = Site({"/": json_response(values)})
     job = crawl(site.url(), "--rules", rule_file({"name": "a", "each": {"json": "$[*]"}, "fields": {"v": {"json": "$"}}}), "--refresh")
 

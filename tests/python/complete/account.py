@@ -104,13 +104,14 @@ def test_an_error_page_in_place_of_a_sitemap_is_a_shortfall():
     assert strictly(Crawl(site.url())) == {"sitemap_unreadable": 1}
 
 
-def test_a_budget_is_no_shortfall_but_a_bad_seed_line_is():
+def test_a_budget_and_a_bad_seed_line_are_shortfalls():
     site = Site(default=html(links("/a", "/b")))
     seeds = write_file("seeds.txt", f"{site.url()}\nhttp://[\n")
     job = Crawl("--seeds", seeds, "--max-pages", "2")
-    assert strictly(job) == {"seeds_invalid": 1}
+    assert strictly(job) == {"seeds_invalid": 1, "budget_reached": 1}
     seeds.write_text(site.url())
-    assert strictly(job) == {}
+    verdict = json.loads(job.start("--strict", "--json").finish(0).stdout)
+    assert [it["kind"] for it in verdict["shortfalls"]] == ["budget_reached"] and not verdict["complete"]
 
 
 def test_a_job_adds_up_its_nodes_and_shards():

@@ -100,13 +100,12 @@ def test_a_sites_own_page_for_dead_links_is_no_alarm(dead):
     [
         (lambda it: NOTICES[-1]("", it), {"same_answer"}),
         (lambda it: html("<div id=app></div><script src=/app.js></script>", title=it.path), {"script_shells"}),
-        (html(prose(1)), set()),
+        (html(prose(1)), {"same_answer"}),
     ],
 )
 def test_a_wall_from_the_start_is_told(answer, kinds):
     child = Crawl(Site({"/": front(20), "/gate": html("Are you 18?")}, default=answer).url()).start("--json").finish()
     assert {it["kind"] for it in json.loads(child.stdout)["shortfalls"]} == kinds
-    assert kinds or "very same answer" in child.stderr
 
 
 def test_a_night_with_one_page_everywhere_is_incomplete():

@@ -12,7 +12,6 @@ from render.harness import LOCAL, QUICK, Crawl
 from tables.harness import page_number
 
 LOGIN = ["--header", "Cookie: session=c0ffee42"]
-PAGER = "<p class=pager><a href='javascript:show(2)'>2</a>"
 
 
 def kinds(shown):
@@ -24,12 +23,12 @@ def omitted(job, *more):
 
 
 def test_a_crawl_and_a_job_name_them():
-    site = Site({"/": html(PAGER + links("/login")), "/login": Response(status=401)})
-    line = "complete; not followed, on a guess: script_pagers (1 page); not offered by the site: sign_in_pages (1 page)\n"
+    site = Site({"/": html(links("/login", "/basket?add-to-cart=1")), "/login": Response(status=401)})
+    line = "complete; not followed, on a guess: action_links (1 page); not offered by the site: sign_in_pages (1 page)\n"
     contains(Crawl(site.url(), "--strict").start().finish().stdout, line, f"such as on {site.url('/login')}\n    give the crawl a login")
     cluster = Cluster(1)
     assert line in cluster("job", "submit", "--name", "a", "--seed", site.url(), "--wait", "--strict", *LOCAL, *QUICK).stdout
-    assert kinds(cluster.json("job", "show", "a")) == [["script_pagers"], ["sign_in_pages"]]
+    assert kinds(cluster.json("job", "show", "a")) == [["action_links"], ["sign_in_pages"]]
 
 
 def test_only_the_https_twin_of_a_fetched_page_is_no_loss():

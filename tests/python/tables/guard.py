@@ -43,7 +43,7 @@ def test_items_that_robots_txt_has_begun_to_disallow_are_a_shortfall():
 
 def test_dropping_most_items_needs_acceptance_too():
     _, spider = shop()
-    assert not spider.round("--exclude", "/p/2$") and "1 items keep their old values" in spider.stderr
+    assert spider.round("--exclude", "/p/2$") == {"items_excluded"}
     drop = ["--exclude", "/p/2$", "--exclude", "/p/[0-8]$", "--drop-excluded"]
     assert spider.round(*drop) == {"gone_held"} and len(spider.table()) == 12
     assert not spider.round(*drop, "--accept-gone") and len(spider.table()) == 3
@@ -55,13 +55,13 @@ def test_a_job_drops_the_items_of_excluded_pages_only_when_told_to(shards):
     cluster = Cluster(3)
     cluster("job", "submit", "--name", "a", "--rules", spider.file, "--shards", shards, *LOCAL, *QUICK, "--wait", "--strict")
 
-    def table_after(*update):
+    def table_after(*update, code=0):
         cluster("job", "update", "a", *update)
-        cluster("job", "refresh", "a", "--wait", "--strict")
+        cluster("job", "refresh", "a", "--wait", "--strict", code=code)
         return prices(json_lines(cluster("job", "items", "a").stdout))
 
-    assert table_after("--exclude", "/p/2$") == spider.table()
-    assert "1 items keep their old values" in cluster("job", "logs", "a").stdout
+    assert table_after("--exclude", "/p/2$", code=3) == spider.table()
+    assert "items_excluded" in cluster("job", "show", "a").stdout
     assert spider.table().keys() - table_after("--drop-excluded").keys() == {"2"}
 
 

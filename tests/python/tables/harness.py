@@ -55,15 +55,16 @@ class Spider(Crawl):
         self.file.write_text(json.dumps({"follow-only": True, "start": start, "rules": rules}))
 
     def round(self, *more, how="--refresh"):
-        """Runs to the end, and returns the kinds of its shortfalls."""
+        """Runs to the end, and returns the kinds of its shortfalls, other than a budget that was meant to end it."""
         child = self.start("--strict", "--json", how, *more).finish(None)
         self.stderr = child.stderr
         assert child.stdout, child.stderr
         self.shortfalls = json.loads(child.stdout)["shortfalls"]
-        assert child.process.returncode in ([1, 3] if self.shortfalls else [0]), child.stderr
+        faults = {it["kind"] for it in self.shortfalls} - {"budget_reached"}
+        assert child.process.returncode in ([1, 3] if faults else [0]), child.stderr
         self.lines = self.items()[self.read :]
         self.read += len(self.lines)
-        return {it["kind"] for it in self.shortfalls}
+        return faults
 
     def backup(self):
         """Returns a function that restores the state and the output."""

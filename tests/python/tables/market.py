@@ -9,7 +9,7 @@ from render.harness import LOCAL, json_lines
 FIELDS = {"sku": {"css": ".sku"}, "name": {"css": ".name"}, "price": {"css": ".price", "type": "number"}}
 RULE = {"name": "product", "each": {"css": "article"}, "key": ["sku"], "fields": FIELDS}
 PER_PAGE = 100
-FAST = [*LOCAL, "--delay", 0, "--max-attempts", 1]
+FAST = [*LOCAL, "--delay", 0, "--max-attempts", 1, "--retry-delay", "10ms", "--breaker-cooldown", "10ms"]
 
 
 class Shop:

@@ -98,7 +98,7 @@ def test_each_table_is_one_that_its_shop_has_had(place, seed):
         def check(now, excused):
             for name, table in now.items():
                 is_real = table in (tables[name], market.shops[name].table())
-                assert is_real or name in excused, f"night {night}: {name} has a table that it never had, after {broken.get(name)}"
+                assert is_real or name in excused, f"night {night}: {name} has a table that it never had, after {broken.get(name)}: {len(table)} rows"
 
         partly_read = {name for name, incident in broken.items() if incident is some_pages_fail}
         if chance.random() < 0.15:

@@ -3,9 +3,9 @@
 import shutil
 
 from api.sharing import ask, one_node
-from kit import Site, contains, json_response, temporary_directory, wait_for, write_file
+from kit import Site, contains, json_response, output_of, temporary_directory, wait_for, write_file
 from render.harness import LOCAL, QUICK, json_lines
-from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, hits, listing
+from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, hits, listing, prices
 
 
 def test_values_and_names_stay_data():
@@ -46,7 +46,7 @@ def test_a_bad_row_is_set_aside():
     site.ids[:2] = [50, 100, 51]
     assert spider.round() == {"sink_rejected", "table_differs"} and sorted(database.table()) == [0, *range(2, 10), 50, 51]
     rejected = [line["record"]["change"] for file in spider.out.glob("rejected/*") for line in json_lines(file.read_text())]
-    assert sorted(rejected) == ["gone", "new"]
+    assert rejected == ["gone"]
     assert spider.round() == {"table_differs"}
     database.sql("DROP TABLE orders; ALTER TABLE items_product DROP CONSTRAINT items_product_id_check")
     assert not spider.round() and sorted(database.table()) == sorted(site.ids)
@@ -63,7 +63,7 @@ def test_a_job_with_rejected_rows_does_not_expire():
     ask(node, "job", "update", "a", "--expire-after", "1s")
     [problem] = wait_for("the warning", lambda: [it for it in ask(node, "job", "show", "a")["problems"] if it["kind"] == "schedule"])
     contains(problem["cause"], "a sink has rejected records")
-    assert list(node.data.glob("jobs/*/out/rejected/*"))
+    assert 100 in prices(json_lines(output_of("job", "items", "a", *node.target())))
 
 
 def test_an_outage_is_bridged_and_a_repeated_batch_is_recognised():

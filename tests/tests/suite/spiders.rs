@@ -86,13 +86,13 @@ fn a_key_that_moves_to_a_slow_page_is_no_change() {
         match (&*request.host, request.path_only(), *shown.lock().unwrap()) {
             ("a.test", "/", _) => Reply::redirect(302, "/old").after(Duration::from_millis(200)),
             ("a.test", "/old", false) => item,
-            ("b.test", "/", true) => item.after(Duration::from_secs(4)),
+            ("www.a.test", "/", true) => item.after(Duration::from_secs(4)),
             _ => nothing,
         }
     });
     let mut job = job(&site, "/", "rules: [{name: r, each: {css: li}, key: name, fields: {name: {css: b}}}]");
     job.set("--first-byte-timeout", "30s").set("--total-timeout", "30s");
-    job.seed(site.url("b.test", "/")).flag("--only-changes").complete(DEADLINE);
+    job.seed(site.url("www.a.test", "/")).flag("--only-changes").complete(DEADLINE);
     *has_moved.lock().unwrap() = true;
     job.flag("--refresh").complete(DEADLINE);
     let mut lines = items(&job);

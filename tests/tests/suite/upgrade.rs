@@ -141,7 +141,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
     // The worker of the first release is absent.
     let status = cluster.status().unwrap();
     assert_eq!(status["cluster_version"], 6);
-    assert_eq!([0, 1].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [6, 1]);
+    assert_eq!([0, 1].map(|node| status["nodes"][node]["max_cluster_version"].clone()), [7, 1]);
     let old = &status["nodes"][1]["id"];
     assert!(stdout(&cluster, "cluster status").ends_with(&format!("upgrade node {old}")));
 
@@ -165,7 +165,7 @@ fn a_snapshot_of_the_first_release_restores_at_the_newest_version() {
     let dir = tempfile::tempdir().unwrap();
     unpack(1, "snapshot.tar.gz", dir.path());
     let cluster = Cluster::restored("latest", &dir.path().join("snapshot"));
-    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 6);
+    assert_eq!(json(&cluster, "cluster status --local")["cluster_version"], 7);
     assert_replicated_state(&cluster);
     // A snapshot holds no records, so the fetched pages are queued again.
     assert_eq!(job_counts(&cluster), (0, PAGES));

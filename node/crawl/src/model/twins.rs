@@ -102,7 +102,7 @@ mod tests {
                         ..PageRecord::default()
                     };
                     let url = Url::parse(&format!("{origin}/{n}")).unwrap();
-                    warned += twins.observe(&url, &record, round).iter().count();
+                    warned += usize::from(twins.observe(&url, &record, round) == Some(true));
                 }
             }
             assert_eq!(warned, warnings, "{other} {is_same_body} {has_canonical} {round}");

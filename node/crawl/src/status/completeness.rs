@@ -4,7 +4,9 @@ use dolomedes_netproto::wire::v1;
 use dolomedes_raft::command::shortfalls::{Account, NOT_FOLLOWED, NOT_OFFERED, OF_SITE, Shortfall, Total};
 use serde::Serialize;
 
-pub use crate::model::shortfall::{BUDGET_REACHED, NOTHING_REACHED, SINK_REJECTED, stops_at_budget};
+pub use crate::model::shortfall::{
+    BUDGET_REACHED, NOTHING_REACHED, SINK_REJECTED, TABLE_DIFFERS, stops_at_budget,
+};
 use crate::model::shortfall::{Kind, needs_round};
 
 /// Kinds that the text form lists.

@@ -15,6 +15,8 @@ use super::{
 pub const NOTHING_REACHED: &str = "nothing_reached";
 /// The name of [`Kind::Sink`].
 pub const SINK_REJECTED: &str = "sink_rejected";
+/// The name of [`Kind::TableDiffers`].
+pub const TABLE_DIFFERS: &str = "table_differs";
 /// The name of [`Kind::Budget`].
 pub const BUDGET_REACHED: &str = "budget_reached";
 const MAX_CAUSE_BYTES: usize = 500;
@@ -165,7 +167,7 @@ impl Kind {
             Self::Duplicated => "items_duplicated",
             Self::SameAnswer => "same_answer",
             Self::Shells => "script_shells",
-            Self::TableDiffers => "table_differs",
+            Self::TableDiffers => TABLE_DIFFERS,
             Self::TableUnchecked => "table_unchecked",
             Self::OldRules => "rules_outdated",
             Self::Unstable => "listing_unstable",

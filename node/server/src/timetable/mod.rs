@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use dolomedes_crawl::status::completeness::SINK_REJECTED;
+use dolomedes_crawl::status::completeness::{SINK_REJECTED, TABLE_DIFFERS};
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::clock::wall_ms;
 use dolomedes_raft::{
@@ -287,7 +287,7 @@ impl Timetable {
         if actions.has_delivered(name, settings.has_sinks).await? {
             // After the delivery, so that it has the last rejection.
             let account = shortfalls::of_job(&self.supervisor.store, &listed.info).await?;
-            if account.shortfalls.iter().any(|shortfall| shortfall.kind == SINK_REJECTED) {
+            if account.shortfalls.iter().any(|it| [SINK_REJECTED, TABLE_DIFFERS].contains(&&*it.kind)) {
                 let cause = "it has expired, but is kept because a sink has rejected records; save them with `job export`, then \
                              run `job delete`";
                 self.report(name, id, Some(cause.to_owned()));

@@ -334,7 +334,7 @@ fn item_keys_and_redirect_targets_hold_across_shards_and_rounds() {
     let seeds: Vec<String> = (0..8).map(|shop| site.url(&format!("shop{shop}.test"), "/")).collect();
     let options = format!("--shards 4 --scope any --only-changes --rules {} {LOCAL}", rules.display());
     ok(&cluster, &format!("job submit --name a {options} --wait --seed {}", seeds.join(" ")));
-    assert_eq!(items(export(&cluster, "a").1.path()).len(), 9);
+    assert_eq!(items(export(&cluster, "a").1.path()).len(), 16);
     (0..2).for_each(|_| _ = ok(&cluster, "job refresh a --wait"));
 
     let (records, out) = export(&cluster, "a");
@@ -352,7 +352,7 @@ fn item_keys_and_redirect_targets_hold_across_shards_and_rounds() {
     let changes: Vec<Value> = items(out.path()).into_iter().map(|item| item["change"].clone()).collect();
     assert_eq!(
         (changes.len(), changes.iter().filter(|change| *change == "gone").count()),
-        (11, 1),
+        (18, 1),
         "{changes:?}"
     );
 
@@ -364,7 +364,7 @@ fn item_keys_and_redirect_targets_hold_across_shards_and_rounds() {
     });
     ok(&cluster, "job update a --unset every");
     ok(&cluster, "job wait a");
-    assert_eq!(items(export(&cluster, "a").1.path()).len(), 11);
+    assert_eq!(items(export(&cluster, "a").1.path()).len(), 18);
 }
 
 #[test]

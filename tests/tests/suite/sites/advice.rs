@@ -46,18 +46,18 @@ fn a_wiki_gives_its_articles_first_and_the_advised_exclude_loses_none() {
 }
 
 #[test]
-fn a_link_that_sets_the_language_gets_a_warning_and_can_be_kept_from_it() {
+fn a_link_that_sets_the_layout_gets_a_warning_and_can_be_kept_from_it() {
     let serve = |request: &Request| match request.path.as_str() {
-        "/" => Reply::page("Home", ["/?hl=fr"]).header("Set-Cookie", "session=a8f3k2m9x7q1"),
-        "/?hl=fr" => Reply::page("Accueil", ["/a"]).header("Set-Cookie", "lang=fr; Path=/"),
+        "/" => Reply::page("Home", ["/?view=list"]).header("Set-Cookie", "session=a8f3k2m9x7q1"),
+        "/?view=list" => Reply::page("List", ["/a"]).header("Set-Cookie", "view=list; Path=/"),
         _ => Reply::html(page(request.header("cookie").unwrap_or_default(), "")),
     };
     let (site, mut job) = job_for("/", serve);
-    job.add("--header", "Cookie: lang=en");
-    job.complete(DEADLINE).says(&["--middleware '{pin-cookies: lang}'", "replaced your cookie `lang`"]);
+    job.add("--header", "Cookie: view=grid");
+    job.complete(DEADLINE).says(&["--middleware '{pin-cookies: view}'", "replaced your cookie `view`"]);
 
     for (step, sent) in
-        [("{pin-cookies: lang}", "lang=en; session=a8f3k2m9x7q1"), ("{cookies: off}", "lang=en")]
+        [("{pin-cookies: view}", "view=grid; session=a8f3k2m9x7q1"), ("{cookies: off}", "view=grid")]
     {
         let finished = job.set("--middleware", step).flag("--fresh").complete(DEADLINE);
         assert!(!finished.stderr.contains("pin-cookies"), "{}", finished.stderr);

@@ -108,9 +108,10 @@ fn patterns_match_the_decoded_url() {
 }
 
 #[test]
-fn many_values_of_a_session_parameter_get_a_warning() {
+fn many_values_of_a_session_parameter_are_a_shortfall() {
     let (_site, job) = job_for("/", |_| Reply::page("", (0..9).map(|n| format!("/story?sid={n:032x}"))));
-    job.complete(DEADLINE).says(&["differ only in `sid`", "--keep-tracking"]);
+    let shortfall = &job.complete(DEADLINE).summary()["shortfalls"][0];
+    assert_eq!(shortfall["kind"], "links_merged");
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn check_crawl(lab: &Lab, prometheus: &Prometheus) {
     // The others exist only with a schedule, a failing sink or a second round, which other tests have.
     let always = |word: &&str| {
         word.starts_with("crawler_")
-            && !["snapshot", "blocked", "incomplete"].iter().any(|it| word.contains(it))
+            && !["snapshot", "blocked", "incomplete", "held"].iter().any(|it| word.contains(it))
     };
     for metric in alerts.split(|c: char| !c.is_alphanumeric() && c != '_').filter(always) {
         prometheus.wait_until(metric, |values| !values.is_empty());

@@ -79,5 +79,7 @@ fn text_never_becomes_a_formula() {
     ] {
         assert_eq!(escape(text), cell);
     }
-    assert_eq!(escape(&"😀".repeat(20_000)).encode_utf16().count(), 32_001);
+    let long = "😀".repeat(20_000);
+    assert_eq!(escape(&long), long);
+    assert_eq!(escape(&format!("{}=1", "😀".repeat(16_380))).encode_utf16().count(), 32_701);
 }
