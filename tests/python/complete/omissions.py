@@ -24,11 +24,11 @@ def omitted(job, *more):
 
 def test_a_crawl_and_a_job_name_them():
     site = Site({"/": html(links("/login", "/basket?add-to-cart=1")), "/login": Response(status=401)})
-    line = "complete; not followed, on a guess: action_links (1 page); not offered by the site: sign_in_pages (1 page)\n"
+    line = "complete; not followed, on a guess: actions (1 page); not offered by the site: sign_in_pages (1 page)\n"
     contains(Crawl(site.url(), "--strict").start().finish().stdout, line, f"such as on {site.url('/login')}\n    give the crawl a login")
     cluster = Cluster(1)
     assert line in cluster("job", "submit", "--name", "a", "--seed", site.url(), "--wait", "--strict", *LOCAL, *QUICK).stdout
-    assert kinds(cluster.json("job", "show", "a")) == [["action_links"], ["sign_in_pages"]]
+    assert kinds(cluster.json("job", "show", "a")) == [["actions"], ["sign_in_pages"]]
 
 
 def test_only_the_https_twin_of_a_fetched_page_is_no_loss():
@@ -123,7 +123,7 @@ def test_a_seed_that_has_moved_to_another_site_is_named_until_it_is_followed():
     new = Site({"/": html(links("/a")), "/a": html("A")})
     old = Site({"/": redirect("/home"), "/home": redirect(new.url(host="new.test")), "/list": html(links("/home"))})
     job = Crawl(old.url(), "--refresh")
-    assert omitted(job) == [["moved_seeds"], []]
+    assert strictly(job) == {"moved_seeds": 1}
     assert omitted(job, "--follow-moved-seeds") == [[], []] and new.requests("/a")
     assert omitted(Crawl(old.url("/list"))) == [[], []]
 

@@ -84,4 +84,4 @@ def test_of_items(kind):
     how = "--quiet" if kind == "rules_outdated" else "--refresh"
     assert kind in spider.round(how=how)
     remedy = next(it["remedy"] for it in spider.shortfalls if it["kind"] == kind)
-    assert not spider.round(FLAG.findall(remedy)[-(kind == "gone_held")], how=how)
+    assert not spider.round(next(it for it in FLAG.findall(remedy) if it != "--accept"), how=how)
