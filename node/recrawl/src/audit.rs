@@ -244,7 +244,10 @@ impl<'a> Auditor<'a> {
     fn pass_site(&self, site: &SiteCensus, mut counts: Vec<RuleCounts>, next: &mut Site) {
         let pass = self.pass;
         let was_held = next.hold.take().is_some();
-        next.published_ms = pass.now_ms;
+        // The rows of a site that could not be read get no younger.
+        if site.failed.0 == 0 || site.tallies.iter().any(|tally| tally.items > 0) {
+            next.published_ms = pass.now_ms;
+        }
         next.keeps_earlier &= !site.is_whole() && !site.is_accepted;
 
         let mut rows = counts.iter().map(|counts| counts.rows).sum();

@@ -87,7 +87,8 @@ def test_csv_counts_the_cells_that_it_alters_or_keeps_them():
     assert "cells" not in job.run("--sink", "csv?exact=true").stderr
     assert column("csv/items/a.csv")[0] == "'- boots\n'- a net"
     assert column("csv/items/a.2.csv") == values
-    assert "2 cells" in dolomedes("items", job.out, "--format", "csv").finish().stderr
+    warnings = dolomedes("items", job.out, "--format", "csv").finish().stderr
+    assert "1 cells got an apostrophe" in warnings and "1 cells were cut" in warnings
     child = dolomedes("items", job.out, "--file", job.out / "t.csv", "--exact", "--json").finish()
     assert json.loads(child.stdout)["items"] == 4 and sorted(column("t.csv")) == sorted(values)
 

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import time
 
 import pytest
 
@@ -114,6 +115,29 @@ def test_fresh_with_other_rules_starts_over():
     user.night()
     user.edit(when="sku == 'S1'")
     equal((user.night(), [list(table) for table in user.tables().values()]), ({}, [["S1"]] * 3))
+
+
+@pytest.mark.parametrize("edit", [{"fields": FIELDS | {"name": {"css": "i.name"}}}, {"expect": {"filled": {"price": 0.5}}}, {}])
+def test_fresh_keeps_the_table_if_the_rules_give_the_same_rows(edit):
+    market, oak, *_ = three_shops()
+    user = OnLaptop(market, again="--fresh")
+    user.night()
+    user.edit(**edit)
+    user.rules.write_text(user.rules.read_text() + "\n# A comment\n")
+    oak.left = 2
+    equal((user.night(code=3), user.tables()), ({"oak": "held"}, user.truth()))
+
+
+@pytest.mark.parametrize("again", ["--refresh", "--fresh"])
+def test_the_rows_of_a_site_that_is_down_grow_older(again):
+    market, oak, *_ = three_shops()
+    user = OnLaptop(market, again=again)
+    user.night()
+    before, second = user.sites(), int(time.time())
+    wait_for("the next second", lambda: int(time.time()) > second)
+    oak.failing = lambda _: Response(status=500)
+    user.night(code=3)
+    equal({name for name, site in user.sites().items() if site["published_at"] == before[name]["published_at"]}, {"oak"})
 
 
 def test_only_a_first_round_shows_its_rows_as_they_arrive():

@@ -153,7 +153,7 @@ fn a_node_of_the_first_release_opens_and_upgrades() {
         ..v1::EnrolRequest::default()
     };
     let refusal = runtime().block_on(async { client(&cluster).enrol(old_binary).await }).unwrap_err();
-    assert!(refusal.to_string().contains("the cluster is at version 6"), "{refusal}");
+    assert!(refusal.to_string().contains("the cluster is at version 7"), "{refusal}");
 
     let out = root.join("out");
     cluster.command(&["job", "export", "site", "--out", out.to_str().unwrap()]).expect_code(0);

@@ -5,7 +5,9 @@ use std::{collections::HashSet, path::PathBuf};
 use anyhow::anyhow;
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_options::{Usage, redact};
+use dolomedes_rules::yaml::Yaml;
 use dolomedes_sink::sink::Standalone;
+use serde_json::Value;
 use url::{Position, Url};
 
 use super::{explain, start};
@@ -78,8 +80,26 @@ pub(super) fn recipe(config: &CrawlConfig) -> String {
     let job = JobSpec { seeds, out: PathBuf::new(), warc: false, ..config.job.clone() };
     let run = &config.run;
     let budgets = [run.max_pages, run.max_bytes, run.max_pages_per_host, run.max_bytes_per_host];
-    let rules = config.extract.rules.as_deref().map(dolomedes_items::version_id);
+    let rules = config.extract.rules.as_deref().map(row_rules);
     let parts =
         serde_json::json!([job, config.seed_file.as_ref().map(|it| it.to_string_lossy()), budgets, rules]);
     blake3::hash(parts.to_string().as_bytes()).to_hex()[..16].to_owned()
+}
+
+/// A rule file without what only fills or checks the rows that it gives.
+fn row_rules(text: &str) -> Value {
+    let Ok(mut file) = Yaml::parse(text).map(|yaml| yaml.json()) else { return text.into() };
+    let rules = file.get_mut("rules").and_then(Value::as_array_mut);
+    for rule in rules.into_iter().flatten().filter_map(Value::as_object_mut) {
+        rule.remove("expect");
+        let key = match rule.get("key") {
+            Some(Value::Array(names)) => names.clone(),
+            Some(name) => vec![name.clone()],
+            None => continue,
+        };
+        if let Some(Value::Object(fields)) = rule.get_mut("fields") {
+            fields.retain(|name, field| key.iter().any(|it| it == name) || field.get("required").is_some());
+        }
+    }
+    file
 }
