@@ -159,7 +159,10 @@ impl<'a> Auditor<'a> {
                     1,
                     Kind::ItemCount.at(tally.example(), &format!("rule `{}` has {cause}", rule.name)),
                 ));
-                if rule.bounds.min_items.is_some_and(|min| tally.present() < min) {
+                // Sites that are too small for a verdict of their own have then failed with the others.
+                let had = of_rule().map(|counts| counts.rows).sum();
+                let has_emptied = tally.items == 0 && checks::has_lost_rows(rule, &tally, had, true);
+                if has_emptied || rule.bounds.min_items.is_some_and(|min| tally.present() < min) {
                     self.short_rules.insert(&rule.name);
                 }
             }

@@ -36,6 +36,8 @@ pub struct Pass<'a> {
     pub loss_round: Option<u64>,
     /// Whether the user has removed the site of a URL.
     pub is_retired: &'a (dyn Fn(&str) -> bool + Sync),
+    /// The domain of a URL, if its hosts share their keys.
+    pub key_domain: &'a (dyn Fn(&str) -> Option<Box<str>> + Sync),
 }
 
 impl Pass<'_> {

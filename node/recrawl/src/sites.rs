@@ -39,6 +39,8 @@ impl Doubts {
 #[derive(Default)]
 pub(crate) struct SiteCensus {
     pub name: Arc<str>,
+    /// See [`Pass::key_domain`]. An item may move among the sites of one.
+    pub domain: Option<Box<str>>,
     /// Whether it has a seed. Any site may lead to one that has none, which may in turn lead to any.
     pub is_seeded: bool,
     /// Whether the seeds lead to any page of it that could be read.
@@ -85,6 +87,7 @@ impl Sites {
         self.positions.insert(name.clone(), position);
         self.all.push(SiteCensus {
             name,
+            domain: (pass.key_domain)(url),
             is_accepted: is_accepted || pass.accepts_gone,
             has_live_seed: self.has_live_seed,
             doubts: self.any.clone(),
@@ -121,6 +124,22 @@ impl Sites {
             site.doubts.add(if site.is_seeded { &self.common } else { &self.any });
             site.has_live_seed |= !site.is_seeded && self.has_live_seed;
         }
+        self.share_within_domains();
+    }
+
+    fn share_within_domains(&mut self) {
+        let mut domains = HashMap::<Box<str>, Doubts>::new();
+        for site in &self.all {
+            if let Some(domain) = &site.domain {
+                domains.entry(domain.clone()).or_default().add(&site.doubts);
+            }
+        }
+
+        for site in &mut self.all {
+            if let Some(shared) = site.domain.as_ref().and_then(|domain| domains.get(domain)) {
+                site.doubts.add(shared);
+            }
+        }
     }
 
     /// Marks the sites of these URLs as unreliable, and those that they may lead to.
@@ -137,5 +156,6 @@ impl Sites {
         for site in self.all.iter_mut().filter(|site| concerns_all || !site.is_seeded) {
             site.doubts.is_unreliable |= self.any.is_unreliable;
         }
+        self.share_within_domains();
     }
 }

@@ -125,6 +125,7 @@ impl Round {
             has_peers: self.has_peers,
             loss_round: None,
             is_retired: &|_| false,
+            key_domain: &|_| None,
         };
         let site = self.census.sites.at(&pass, "");
         (site.doubts, site.has_live_seed) = (self.doubts, self.has_live_seed);

@@ -21,6 +21,8 @@ from render.harness import LOCAL, QUICK, json_lines
 from tables.harness import FIELDS, HITS, PAGED, Postgres, Spider, page_number, prices
 
 ROUNDS = 30
+# Its three hosts share their keys.
+ONE_SHOP = ["--scope=domain", "--breaker-cooldown=100ms"]
 STYLES = ["numbered", "carried", "next links", "details", "cursor", "files", "headers"]
 FROZEN_DATES = ["Thu, 01 Jan 1970 00:00:01 GMT", "Fri, 01 Jan 2277 00:00:00 GMT"]
 OUTAGES = [Response(status=500), Response(status=403), html("<h1>Back soon</h1>"), json_response({"error": "busy"}), redirect("/sorry")]
@@ -46,7 +48,7 @@ class Shop:
         return Response("User-agent: *\nDisallow: /p/") if self.night == "robots" else NOT_FOUND
 
     def rules(self):
-        start = [self.site.url(f"/c{number}", f"h{number}.test") for number in range(3)]
+        start = [self.site.url(f"/c{number}", f"h{number}.shop.test") for number in range(3)]
         follow = {"url": "/p/{{ id }}", "rule": "product"}
         entries = {"name": "list", "each": HITS["each"], "fields": FIELDS, "emit": False, "paginate": {"param": "page"}}
         detail = {"name": "product", "fields": MARKUP, "key": ["id"], "expect": {"page": {"css": "li"}}}
@@ -159,7 +161,7 @@ class Shop:
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DOLOMEDES_SEEDS", len(STYLES)))))
 def test_one_machine(seed):
     shop, table = Shop(seed), {}
-    spider = Spider(*shop.rules(), options=["--breaker-cooldown=100ms", *["--only-changes"] * (seed % 5 != 4)])
+    spider = Spider(*shop.rules(), options=[*ONE_SHOP, *["--only-changes"] * (seed % 5 != 4)])
     for _ in range(ROUNDS):
         if table and shop.chance.random() < 0.2:
             shop.arm()
@@ -196,7 +198,7 @@ class Owner:
 @pytest.mark.parametrize("seed", range(int(os.environ.get("DOLOMEDES_SEEDS", 2))))
 def test_postgres_heals(seed):
     shop, database = Shop(seed), Postgres()
-    spider = Spider(*shop.rules(), options=["--breaker-cooldown=100ms", "--only-changes", "--sink", f"{database.url}?only=items"])
+    spider = Spider(*shop.rules(), options=[*ONE_SHOP, "--only-changes", "--sink", f"{database.url}?only=items"])
     owner = Owner(seed, database, spider)
     for _ in range(ROUNDS // 2):
         if not spider.round() and shop.night != "ties":
@@ -217,7 +219,7 @@ def test_three_nodes_with_shards_and_postgres(seed):
         return dolomedes("job", *command, "--data-dir", nodes[0].data).finish().stdout
 
     options = ["--shards", "3", "--sink", f"{database.url}?only=items", "--max-attempts", "1", *["--only-changes"] * (seed % 5 != 4)]
-    run("submit", "--name", "a", "--rules", Spider(*shop.rules()).file, "--breaker-cooldown=100ms", *options, *LOCAL, *QUICK)
+    run("submit", "--name", "a", "--rules", Spider(*shop.rules()).file, *ONE_SHOP, *options, *LOCAL, *QUICK)
     for number in range(ROUNDS if "DOLOMEDES_CLUSTER_SEEDS" in os.environ else 10):
         if number:
             owner.meddle()

@@ -466,6 +466,7 @@ async fn work_on(
             queue,
             worker: dirs.worker,
             run: run.clone(),
+            scope: config.job.scope,
             loss_round: history.loss_round,
             seeds: rules.seed_ids(config),
             links: rules.clone(),

@@ -9,6 +9,7 @@ mod tables;
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
+use dolomedes_document::url::ScopeKind;
 use dolomedes_raft::command::{
     QueueId, Reply,
     reconcile::{LEASE_MS, Status, Step, Survey},
@@ -50,6 +51,7 @@ pub(crate) struct Reconciler {
     pub queue: QueueId,
     pub worker: u64,
     pub run: RunConfig,
+    pub scope: ScopeKind,
     /// See [`History::loss_round`](crate::config::History::loss_round).
     pub loss_round: u64,
     /// See [`LinkRules::seed_ids`].

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::{Context as _, bail};
+use dolomedes_document::url::{AsWritten as _, ScopeKind, registrable_domain};
 use dolomedes_items::Missed;
 use dolomedes_options::clock::{rfc3339_ms, wall_ms};
 use dolomedes_raft::command::{
@@ -14,6 +15,7 @@ use dolomedes_raft::command::{
 };
 use dolomedes_recrawl::{Audit, Baseline, Census, MAX_ENTRIES, Message, Pass, Review, Roots, Walk};
 use prost::Message as _;
+use url::Url;
 
 use super::{Order, Orders, Reconciler, history, publisher::Publisher, tables::Tables};
 use crate::{frontier::Frontier, model::shortfall::Kind, publication::files, stages::s7_commit::Finished};
@@ -62,6 +64,10 @@ pub(super) async fn run(
         has_peers: own.frontier.crawlers() > 1,
         loss_round: baseline.unrepaired(own.loss_round, last.status.round),
         is_retired: &|url| own.links.retired.covers_text(url),
+        key_domain: &|url| match own.scope {
+            ScopeKind::Domain => registrable_domain(&Url::parse_as_written(url).ok()?).map(Into::into),
+            _ => None,
+        },
     };
     let scanner =
         Scanner { own, orders, pass, head, shards: own.frontier.with_siblings(), version: 0.into() };
