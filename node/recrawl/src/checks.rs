@@ -69,7 +69,8 @@ pub(crate) fn emptied_fields(rule: &Profile, now: &RuleCounts, before: &RuleCoun
         // A field that has been this rare before comes and goes, as the old price does with a sale.
         let is_new_low = last.shares.0 > 0.0 && share <= f64::from(last.shares.0) / 2.0;
         let has_halved = last.filled >= MIN_ITEMS && share <= last_share / 2.0;
-        let has_emptied = last.filled == before.items && field.filled == 0;
+        // A redesign may have begun during the last round, which then passed with some values missing.
+        let has_emptied = (last.filled == before.items || last.shares.1 >= 1.0) && field.filled == 0;
         if is_new_low && (has_halved || has_emptied) && now.items.min(before.items) >= MIN_EMPTIED {
             causes.push(format!("{}, down from {} of {}", state(field, now), last.filled, before.items));
         }
@@ -179,7 +180,7 @@ mod tests {
             ((100, 100), 1.0, (60, 40), false),
             ((100, 100), 1.0, (100, 50), true),
             ((4, 4), 1.0, (4, 0), true),
-            ((4, 3), 0.75, (4, 0), false),
+            ((4, 3), 0.75, (4, 0), true),
             ((2, 2), 1.0, (2, 0), false),
             ((100, 40), 0.4, (100, 0), true),
             ((100, 90), 0.0, (100, 0), false),
