@@ -1,10 +1,13 @@
 //! What the inventories of all pages say together: where each key is, how many items there are, and what may be unseen.
 
+mod failures;
+mod page;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use dolomedes_items::{RuleVersion, Symptom};
 use dolomedes_machine::command::{
-    inventory::{Attempt, Coverage, Losses, Reach},
+    inventory::{Coverage, Losses, Reach},
     reconcile::{PageEntry, Status, Surveyed},
     rounds::Fingerprint,
     shortfalls::Account,
@@ -12,6 +15,8 @@ use dolomedes_machine::command::{
 use dolomedes_results::fault::shortfall::Kind;
 use dolomedes_rules::Profile;
 
+use self::failures::{Diversion, Landing};
+pub(crate) use self::page::{Obstacle, Page, State};
 use crate::{
     contents::{Contents, Origin, short},
     listings::Listings,
@@ -22,118 +27,10 @@ use crate::{
     tally::{Tallies, Tally},
 };
 
-/// Longer than any chain of redirects that a crawl follows.
-const MAX_HOPS: usize = 32;
 /// What a site counts for against [`MAX_ENTRIES`].
 const SITE_ENTRIES: usize = 8;
 /// For so many visits, a new page that fails may be the new address of a missing item.
 pub(crate) const NEW_PAGE_VISITS: u32 = 3;
-
-/// What a page says about the items that it lacks.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
-    /// It was read.
-    Read,
-    NotFound,
-    Redirects,
-    /// It was not read, so it may still have them.
-    Unread(Obstacle),
-}
-
-/// Why a page was not read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Obstacle {
-    /// It has failed, or has no inventory.
-    Failure,
-    /// It redirects for the time being, and did not at the visit before.
-    Detour,
-    Robots,
-    Exclusion,
-}
-
-impl State {
-    fn of(stock: &Stock) -> Self {
-        match stock.history.latest.coverage() {
-            _ if stock.is_hidden() && stock.latest.is_disallowed => Self::Unread(Obstacle::Robots),
-            _ if stock.is_hidden() && stock.latest.is_excluded => Self::Unread(Obstacle::Exclusion),
-            Coverage::Diverted if stock.is_hidden() => Self::Unread(Obstacle::Detour),
-            _ if stock.is_hidden() => Self::Unread(Obstacle::Failure),
-            Coverage::Missing => Self::NotFound,
-            Coverage::Whole if stock.latest.target.is_none() => Self::Read,
-            _ => Self::Redirects,
-        }
-    }
-
-    pub(crate) fn is_unread(self) -> bool {
-        matches!(self, Self::Unread(_))
-    }
-}
-
-pub(crate) struct Page {
-    pub id: Fingerprint,
-    /// The position of its queue.
-    pub shard: u8,
-    /// That of its site.
-    pub site: u32,
-    /// `None` if it is not visited any more.
-    pub root: Option<Root>,
-    pub stored_reach: Reach,
-    pub state: State,
-    pub attempt: Attempt,
-    pub ended_at: u64,
-    pub losses: Option<Box<Losses>>,
-    pub repeats: u32,
-    pub lacks_ids: bool,
-    pub is_listing: bool,
-    pub has_items: bool,
-    pub is_post: bool,
-    /// Whether the site no longer serves it. That includes a lasting refusal, if nothing links to it.
-    pub is_dead: bool,
-    /// Whether it was visited in this pass.
-    pub is_fresh: bool,
-    /// Visits in a row with its latest result.
-    pub streak: u32,
-    /// The site still leads to it, but the rules have found no key on it, or it redirects for the time being.
-    pub is_blank: bool,
-    /// Whether it is a listing whose only items are entries with keys.
-    has_only_entries: bool,
-    /// Whether it is only requested with data from another page.
-    is_built: bool,
-}
-
-impl Page {
-    /// A page that has no inventory yet.
-    pub(crate) fn unvisited(
-        id: Fingerprint,
-        shard: u8,
-        site: u32,
-        root: Option<Root>,
-        stored_reach: Reach,
-    ) -> Self {
-        Self {
-            id,
-            shard,
-            site,
-            root,
-            stored_reach,
-            state: State::Unread(Obstacle::Failure),
-            attempt: Attempt::default(),
-            ended_at: 0,
-            losses: None,
-            repeats: 0,
-            lacks_ids: false,
-            is_listing: false,
-            has_items: false,
-            is_post: false,
-            is_dead: false,
-            is_fresh: false,
-            streak: 0,
-            is_blank: false,
-            has_only_entries: false,
-            is_built: false,
-        }
-    }
-}
 
 /// A key on a page.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,25 +42,6 @@ pub(crate) struct Sighting {
     pub is_entry: bool,
     /// Whether the key has an item in the output.
     pub is_matched: bool,
-}
-
-/// A page of a listing that redirects.
-struct Diversion {
-    page: u64,
-    url: String,
-    rule: String,
-    is_numbered: bool,
-    /// Whether it had entries and further pages until now.
-    is_sudden: bool,
-}
-
-/// A listing's page as the target of a [`Diversion`].
-enum Landing {
-    /// It stands in for the page that redirects, or has a shortfall of its own.
-    Substitute,
-    /// It has entries, and its own place in the listing.
-    Sibling,
-    Empty,
 }
 
 /// What the pages of a job have.
@@ -477,57 +355,6 @@ impl Census {
         self.count_items(own.site, counted, is_current);
     }
 
-    fn add_failures(&mut self, id: u64, site: u32, Stock { history, latest, earlier }: Stock) {
-        let doubts = &mut self.sites.all[site as usize].doubts;
-        let origin = latest.origin();
-        let is_sudden = history.streak == 1
-            && earlier.as_ref().is_some_and(|it| {
-                it.listing.is_some() && (it.leads_on || !self.follows_only && origin == Origin::Link)
-            });
-        if let Some(target) = latest.target {
-            self.targets.insert(id, target);
-        }
-        match (history.latest.coverage(), latest.listing) {
-            (Coverage::Partial, listing) => {
-                if listing.is_some() || earlier.as_ref().map_or(latest.may_list, |it| it.listing.is_some()) {
-                    self.landings.insert(id, (listing.unwrap_or_default(), Landing::Substitute));
-                    doubts.listing = Some(latest.url.into());
-                } else if earlier.is_none() && history.streak <= NEW_PAGE_VISITS {
-                    doubts.new_page = Some(latest.url.into());
-                }
-            }
-            // The site still leads to it, and its 404 says nothing about the pages behind it.
-            (Coverage::Missing, _)
-                if origin != Origin::Numbered
-                    && (is_sudden || origin == Origin::NextPage && history.streak == 1) =>
-            {
-                doubts.listing = Some(latest.url.into());
-            }
-            (Coverage::Diverted, Some(rule)) if origin != Origin::Redirect => {
-                self.diversions.push(Diversion {
-                    page: id,
-                    url: latest.url,
-                    rule,
-                    is_numbered: origin == Origin::Numbered,
-                    is_sudden,
-                });
-            }
-            (Coverage::Whole, Some(rule))
-                if latest.target.is_none() && latest.rules.iter().any(|it| it.name == rule) =>
-            {
-                let has_entries = latest.leads_on
-                    || latest.rules.iter().any(|it| it.items > 0 || it.left_out > 0 || it.is_empty_list);
-                let landing = match origin {
-                    _ if !has_entries => Landing::Empty,
-                    Origin::Redirect => Landing::Substitute,
-                    _ => Landing::Sibling,
-                };
-                self.landings.insert(id, (rule, landing));
-            }
-            _ => {}
-        }
-    }
-
     /// Call it after the last page.
     pub(crate) fn finish(&mut self, pass: &Pass<'_>) {
         self.pages.sort_unstable_by_key(|page| short(page.id));
@@ -538,25 +365,7 @@ impl Census {
             let cause = "a page was read before the rules were changed, so its items are from the old ones";
             self.shortfalls.add(self.outdated.0, Kind::OldRules.at(&self.outdated.1, cause));
         }
-        for Diversion { mut page, url, rule, is_numbered, is_sudden } in std::mem::take(&mut self.diversions)
-        {
-            for _ in 0..=MAX_HOPS {
-                page = self.targets.get(&page).copied().unwrap_or(page);
-            }
-            let is_open = self.sites.common.is_open || self.sites.at(pass, &url).doubts.is_open;
-            match self.landings.get(&page).filter(|(own, _)| *own == rule) {
-                Some((_, Landing::Substitute)) => continue,
-                // Past its end, a listing may redirect to its first or last page. That has to last.
-                Some((_, Landing::Sibling)) if !is_sudden => continue,
-                Some((_, Landing::Empty)) if is_numbered && !is_sudden => continue,
-                None | Some((_, Landing::Empty)) if self.has_ended && !is_open => {
-                    let cause = format!("a page of the listing of rule `{rule}` redirects elsewhere");
-                    self.shortfalls.add(1, Kind::Listing.at(&url, &cause));
-                }
-                _ => {}
-            }
-            self.doubt_listing(pass, &url);
-        }
+        self.check_diversions(pass);
         for (rule, url) in std::mem::take(&mut self.repeated) {
             let Some(url) = url else { continue };
             let cause = format!(
