@@ -72,7 +72,15 @@ fn each_page_reaches_every_output_once_through_kills_removals_and_a_restore() {
     bucket::configure(&mut submit);
     dolomedes_tests::process::Process::start(submit).wait(TIMEOUT).expect_code(0);
     eventually("pages are crawled", TIMEOUT, || if forest.site.log().len() > 60 { Ok(()) } else { Err(()) });
+    // A record that reaches the sink during the save is left to the sink, and the restored job would lack it.
+    ok(&cluster, "job pause a");
+    eventually("the sink has every page", TIMEOUT, || {
+        let shown = ok(&cluster, "job show a --json");
+        let counts = (shown.number("leased"), shown.number("pages"), bucket::urls("shards").len() as u64);
+        if counts.0 == 0 && counts.1 == counts.2 { Ok(()) } else { Err(counts) }
+    });
     ok(&cluster, &format!("snapshot save --into {}", backups.path().display()));
+    ok(&cluster, "job resume a");
     cluster.join();
     cluster.kill(1);
     cluster.restart(1);
@@ -122,6 +130,7 @@ fn each_page_reaches_every_output_once_through_kills_removals_and_a_restore() {
         .expect_code(0);
         restored.join();
     }
+    ok(&restored, "job resume a");
     assert_eq!(ok(&restored, "job wait a --json").number("pages"), 301);
     assert_eq!(export(&restored, "a").0.checked().pages().len(), 301);
 }
