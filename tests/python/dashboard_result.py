@@ -114,9 +114,13 @@ def test_a_long_history_still_gives_the_current_table(user: User, server: Node) 
     publish(150)
     run_again(server)
     user.expect(card("Last changes"), "The latest 50 of 2,000")
-    contains(user.text(card("Last changes")), "too large", "price: 150", but_not=["→"])
+    contains(user.text(card("Last changes")), "price: 100 → 150", but_not=["too large"])
+    publish(200)
+    run_again(server)
+    user.expect(card("Last changes"), "too large")
+    contains(user.text(card("Last changes")), "price: 150 → 200")
     user.press("more")
-    assert column(user, "Current items", "price") == ["150"] * 100
+    assert column(user, "Current items", "price") == ["200"] * 100
     user.review("result-large")
 
 

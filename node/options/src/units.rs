@@ -32,6 +32,21 @@ pub fn seconds(text: &str) -> Result<u64, String> {
     })
 }
 
+/// Parses a time in RFC 3339, a date for its start in UTC, or an age such as `7d`, into Unix milliseconds.
+pub fn time(text: &str) -> Result<u64, String> {
+    let text = text.trim();
+    let date =
+        || text.parse::<chrono::NaiveDate>().ok().map(|date| date.and_time(chrono::NaiveTime::MIN).and_utc());
+    if let Some(time) = text.parse::<chrono::DateTime<chrono::Utc>>().ok().or_else(date) {
+        return Ok(time.timestamp_millis().max(0).unsigned_abs());
+    }
+
+    let age = duration(text).map_err(|_| {
+        format!("`{text}` is not a time; use a date such as 2027-01-05, a time with its zone such as 2027-01-05T06:00:00Z, or an age such as 7d")
+    })?;
+    Ok(crate::clock::wall_ms().saturating_sub(age))
+}
+
 /// Parses a size into bytes.
 pub fn bytes(text: &str) -> Result<u64, String> {
     text.trim().parse().or_else(|_| match text.trim().parse() {

@@ -5,10 +5,11 @@ from ._cluster import Cluster, Job
 from ._crawl import Crawl, crawl, scrape
 from ._errors import DolomedesError, IncompleteError, IncompleteWarning
 from ._page import Page, Request
-from ._results import Document, Item, Summary
+from ._results import Change, Document, Item, Summary
 from ._tables import to_arrow, to_pandas
 
 __all__ = [
+    "Change",
     "Cluster",
     "Crawl",
     "Document",

@@ -15,7 +15,7 @@ from ._errors import DolomedesError
 from ._flags import normalize
 from ._options import JobOptions
 from ._page import Callback
-from ._results import Document, Item, Summary
+from ._results import Change, Document, Item, Summary
 from ._spider import Start, prepare
 from ._tables import to_arrow, to_pandas
 
@@ -23,6 +23,8 @@ from ._tables import to_arrow, to_pandas
 PATIENCE_SECONDS = 120
 POLL_SECONDS = 0.5
 TIMEOUT_SECONDS = 60
+# For each call, the node reads all lines of the job.
+CHANGES_PER_CALL = 50_000
 
 
 class Cluster:
@@ -176,6 +178,30 @@ class Job:
         """The latest version of each item that is not gone. It does not wait for the job's end."""
         content = self._cluster._call("GET", f"{self._path}/current?{urlencode({'rule': rule or ''})}")
         return (Item.of(json.loads(line)) for line in content.splitlines())
+
+    def changes(self, cursor: str = "", *, follow: bool = False, site: str = "", rule: str = "", field: str = "") -> Iterator[Change]:
+        """The changes behind a cursor, in order. Without one, it starts with all rows as new. `follow` waits for further rounds."""
+        return self._changes(cursor, follow, {"site": site, "rule": rule, "field": field})
+
+    def history(self, item: str) -> list[Change]:
+        """The changes of the item with this id, or of the items of the page at this URL."""
+        return list(self._changes("", False, {"item": item}))
+
+    def _changes(self, cursor: str, follow: bool, filters: dict[str, str]) -> Iterator[Change]:
+        while True:
+            query = urlencode({"cursor": cursor, "limit": CHANGES_PER_CALL, **filters})
+            *lines, last = self._cluster._call("GET", f"{self._path}/changes?{query}").splitlines()
+            for line in map(json.loads, lines):
+                yield Change.of(line["data"], line["cursor"])
+            ending = json.loads(last)
+            cursor = ending["cursor"]
+            if ending["end"]["more"]:
+                continue
+            if ending["end"]["problems"]:
+                raise DolomedesError("; ".join(ending["end"]["problems"]))
+            if not follow:
+                return
+            time.sleep(POLL_SECONDS)
 
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items after the job's end, as a `pyarrow.Table`."""

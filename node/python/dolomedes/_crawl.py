@@ -11,9 +11,9 @@ import tempfile
 import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import Any, Unpack
+from typing import IO, Any, Unpack
 
 from . import _logs, _snapshot
 from ._errors import DolomedesError
@@ -23,7 +23,7 @@ from ._options import CrawlOptions
 from ._owner import Owner
 from ._page import Callback, Page
 from ._process import Crawler, MemoryFile, binary
-from ._results import Document, Item, Summary
+from ._results import Change, Document, Item, Summary
 from ._spider import INLINE_BYTES, Spider, Start, prepare
 from ._tables import to_arrow, to_pandas
 from ._tail import LOOP_END, ROUND_START, Tail
@@ -38,6 +38,16 @@ NO_ITEMS = {
     "remedy": 'try the selectors on the page that scrape() returns, or allow it with @rule(expect={"items": {"min": 0}})',
     "retryable": False,
 }
+
+
+@contextmanager
+def _output_of(*arguments: str) -> Iterator[IO[bytes]]:
+    with tempfile.TemporaryFile() as lines:
+        ended = subprocess.run([binary(), *arguments], stdout=lines, stderr=subprocess.PIPE, text=True, check=False)
+        if ended.returncode:
+            raise DolomedesError(ended.stderr.removeprefix("dolomedes: ").strip())
+        lines.seek(0)
+        yield lines
 
 
 class Crawl:
@@ -198,12 +208,7 @@ class Crawl:
             raise DolomedesError("this crawl has no items; pass parse=... or rules=..., or use .pages()")
         # The command takes a rule that has never had an item for a mistyped one.
         is_callback = rule in self._spider.callbacks.by_name
-        with tempfile.TemporaryFile() as lines:
-            command = [binary(), "items", "--allow-incomplete", *([f"--rule={rule}"] if rule and not is_callback else []), str(self.out)]
-            ended = subprocess.run(command, stdout=lines, stderr=subprocess.PIPE, text=True, check=False)
-            if ended.returncode:
-                raise DolomedesError(ended.stderr.removeprefix("dolomedes: ").strip())
-            lines.seek(0)
+        with _output_of("items", "--allow-incomplete", *([f"--rule={rule}"] if rule and not is_callback else []), str(self.out)) as lines:
             former: Counter[str] = Counter()
             for line in lines:
                 item = Item.of(json.loads(line))
@@ -218,6 +223,20 @@ class Crawl:
                 stacklevel=2,
             )
 
+    def changes(self, cursor: str = "", *, site: str = "", rule: str = "", field: str = "") -> Iterator[Change]:
+        """After the crawl's end, the changes behind a cursor, in order. Without one, it starts with all rows as new."""
+        return self._changes("changes", f"--cursor={cursor}", f"--site={site}", f"--rule={rule}", f"--field={field}", "--", str(self.out))
+
+    def history(self, item: str) -> list[Change]:
+        """After the crawl's end, the changes of the item with this id, or of the items of the page at this URL."""
+        return list(self._changes("history", "--", str(self.out), item))
+
+    def _changes(self, command: str, *arguments: str) -> Iterator[Change]:
+        self.wait()
+        with _output_of(command, "--json", *arguments) as lines:
+            for line in map(json.loads, lines):
+                yield Change.of(line, line["cursor"])
+
     def sites(self) -> list[dict[str, Any]]:
         """After the crawl's end, each site with its `state`, `rows`, `published_at` and `findings`."""
         self.wait()
@@ -228,10 +247,8 @@ class Crawl:
         self._sites(*(f"--accept={site}" for site in sites))
 
     def _sites(self, *arguments: str) -> list[dict[str, Any]]:
-        ended = subprocess.run([binary(), "sites", "--json", *arguments, str(self.out)], capture_output=True, text=True, check=False)
-        if ended.returncode:
-            raise DolomedesError(ended.stderr.removeprefix("dolomedes: ").strip())
-        return [json.loads(line) for line in ended.stdout.splitlines()]
+        with _output_of("sites", "--json", *arguments, str(self.out)) as lines:
+            return [json.loads(line) for line in lines]
 
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items as a `pyarrow.Table`."""

@@ -33,6 +33,29 @@ class Item:
 
 
 @dataclass(frozen=True)
+class Change:
+    """An item that a round has published as `new`, `changed` or `gone`."""
+
+    change: str
+    id: str
+    url: str
+    data: dict[str, Any]
+    """The item after the change, or its last values if it is gone."""
+    fields: dict[str, dict[str, Any]]
+    """The `old` and the `new` value of each field that has changed."""
+    previous_id: str | None
+    round: int
+    cursor: str
+    """Pass it to `changes` to go on behind this change."""
+    record: dict[str, Any] = field(repr=False)
+    """The whole line."""
+
+    @classmethod
+    def of(cls, line: dict[str, Any], cursor: str) -> "Change":
+        return cls(line["change"], line["id"], line["url"], line["data"], line["fields"], line.get("previous_id"), line["round"], cursor, line)
+
+
+@dataclass(frozen=True)
 class Document:
     """A line of pages.jsonl."""
 

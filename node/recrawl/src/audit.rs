@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dolomedes_machine::command::shortfalls::{OF_SITE, Shortfall};
 use dolomedes_results::{
     fault::shortfall::Kind,
-    publication::{Hold, Publication, RuleCounts, Site},
+    publication::{Hold, Publication, Release, RuleCounts, Site},
 };
 use dolomedes_rules::Profile;
 
@@ -109,18 +109,28 @@ impl Audit {
         entries.take(MAX_NAMED).collect()
     }
 
-    /// Publishes the lines up to the version `upto` of every site that has passed.
-    pub fn publish(mut self, last: &Publication, upto: u64, now_ms: u64) -> Publication {
-        for site in self.sites.values_mut().filter(|site| site.hold.is_none()) {
+    /// Publishes the lines up to the version `upto` of every site that has passed. `is_quiet`: no page is in flight.
+    pub fn publish(mut self, pass: &Pass<'_>, upto: u64, now_ms: u64, is_quiet: bool) -> Publication {
+        let last = pass.publication;
+        let mut timeline = last.timeline.clone();
+        // The rows from before `--fresh` leave no trace when they go, so the history that had them ends.
+        let keeps_earlier = |name| self.sites.get(name).is_some_and(|site: &Site| site.keeps_earlier);
+        if last.sites.iter().any(|(name, site)| site.keeps_earlier && !keeps_earlier(name)) {
+            timeline.restart();
+        }
+        let at_ms = timeline.push(pass.head.round + 1, upto, now_ms, is_quiet);
+        // A reader may have seen changes whose lines are lost.
+        if pass.loss_round.is_some() {
+            timeline.id = at_ms;
+        }
+
+        for (name, site) in self.sites.iter_mut().filter(|(_, site)| site.hold.is_none()) {
+            if last.sites.get(name).is_some_and(|last| last.hold.is_some()) {
+                site.releases.push(Release { mark: site.mark, at_ms });
+            }
             site.mark = Some(upto);
         }
-        Publication {
-            number: last.number.saturating_add(1),
-            at_ms: now_ms,
-            upto,
-            recipe: String::new(),
-            sites: self.sites,
-        }
+        Publication { number: last.number.saturating_add(1), upto, recipe: None, timeline, sites: self.sites }
     }
 }
 
@@ -328,16 +338,17 @@ impl<'a> Auditor<'a> {
 
 /// The rows that a site without an audit has had, as far as the keys show.
 fn known_rows(tally: &Tally) -> u64 {
-    tally.present() + tally.kept + tally.vanished.0 + tally.dropped
+    tally.present() + tally.kept + tally.vanished.0
 }
 
 /// Widens the range of each field's share by that of the earlier rounds.
 fn with_history(mut now: RuleCounts, before: &[RuleCounts]) -> RuleCounts {
-    let earlier = before.iter().filter(|counts| counts.rule == now.rule).flat_map(|counts| &counts.fields);
-    for last in earlier {
+    let Some(before) = before.iter().find(|counts| counts.rule == now.rule) else { return now };
+    let is_sale = checks::is_sale(&now, before);
+    for last in &before.fields {
         let Some(field) = now.fields.iter_mut().find(|field| field.name == last.name) else { continue };
-        // A field that has never had a value and now has one everywhere was broken, and is not optional.
-        if last.shares.1 > 0.0 || field.filled < now.items {
+        // A field that has never had a value and now has one everywhere was broken, unless it has come with a sale.
+        if last.shares.1 > 0.0 || field.filled < now.items || is_sale {
             field.shares = (field.shares.0.min(last.shares.0), field.shares.1.max(last.shares.1));
         }
     }

@@ -1,5 +1,7 @@
 //! The checks of an audit. Each compares the results of one rule with those that were last published, or with the rule's `expect`.
 
+use std::ops::RangeInclusive;
+
 use dolomedes_results::publication::{FieldCounts, RuleCounts};
 use dolomedes_rules::Profile;
 
@@ -13,6 +15,8 @@ pub(crate) const MIN_EMPTIED: u64 = 3;
 const MIN_DISTINCT: u32 = 7;
 /// No sale changes the prices of a site by this factor. A decimal separator that is misread does so by 100.
 const PRICE_FACTOR: f32 = 30.0;
+/// What a sale leaves of a typical price. The shipping cost, or the total of an empty cart, is usually far less.
+const SALE: RangeInclusive<f32> = 0.25..=0.95;
 
 /// Whether so much has gone at once that an outage or a redesign is the likelier cause.
 pub(crate) fn is_collapse(missing: u64, had: u64) -> bool {
@@ -21,15 +25,19 @@ pub(crate) fn is_collapse(missing: u64, had: u64) -> bool {
 
 /// Whether a rule has lost too many of the `had` rows. `is_whole`: every page was read, so that a row which was not found is lost.
 pub(crate) fn has_lost_rows(rule: &Profile, now: &Tally, had: u64, is_whole: bool) -> bool {
-    let had = had.saturating_sub(now.dropped);
     // New rows may have taken the place of others, as after a change of the key.
     let fewer = had.saturating_sub(now.present() + now.kept);
     let lost = if is_whole { fewer } else { fewer.min(now.vanished.0) };
 
-    // A short listing may well be empty, but only its own page can vouch for that.
-    let has_listing = rule.has_each && now.pages > 0 && (now.unlisted > 0 || now.vanished.0 == 0);
+    // A short listing may well be empty, but only its own page can vouch for that, by its look.
+    let has_listing = rule.has_each && now.pages > 0 && now.unlisted > 0;
     let has_emptied_pages = !has_listing && now.items + now.left_out == 0;
-    is_collapse(lost, had) && had >= if has_emptied_pages { MIN_EMPTIED } else { MIN_ITEMS }
+    is_collapse(lost, had) && (is_collapse(lost, MIN_ITEMS) || has_emptied_pages && had >= MIN_EMPTIED)
+}
+
+/// Whether the prices have fallen as they do in a sale.
+pub(crate) fn is_sale(now: &RuleCounts, before: &RuleCounts) -> bool {
+    now.typical_price.zip(before.typical_price).is_some_and(|(price, last)| SALE.contains(&(price / last)))
 }
 
 fn share(field: &FieldCounts, counts: &RuleCounts) -> f64 {
@@ -83,7 +91,8 @@ pub(crate) fn implausible_values(rule: &Profile, now: &RuleCounts, before: &Rule
     let mut causes = Vec::new();
     for (field, last) in pairs(now, before) {
         let has_varied = last.distinct >= MIN_DISTINCT && bound(rule, field) != Some(0.0);
-        if has_varied && field.distinct == 1 && field.filled >= MIN_ITEMS {
+        let is_flat_sale = field.name == "price" && is_sale(now, before);
+        if has_varied && field.distinct == 1 && field.filled >= MIN_ITEMS && !is_flat_sale {
             causes.push(format!("`{}` has the same value in all {} items", field.name, field.filled));
         }
     }
@@ -147,7 +156,10 @@ mod tests {
         for (has_each, had, present, vanished, is_whole, is_lost) in [
             (false, 10, 5, 5, true, false),
             (false, 10, 4, 6, true, true),
-            (false, 9, 1, 8, true, false),
+            (false, 9, 1, 8, true, true),
+            (false, 7, 1, 6, true, true),
+            (false, 9, 4, 5, true, false),
+            (false, 6, 1, 5, true, false),
             (false, 3, 0, 3, true, true),
             (false, 2, 0, 2, true, false),
             // Its listing was read, and is empty.
@@ -206,6 +218,8 @@ mod tests {
             (offer(0.5, "EUR", 12), 1),
             (offer(550.0, "SEK", 12), 1),
             (offer(4.95, "EUR", 1), 1),
+            (offer(75.0, "EUR", 1), 1),
+            (offer(25.0, "EUR", 1), 0),
         ] {
             let causes = implausible_values(&Profile::default(), &now, &offer(50.0, "EUR", 15));
             assert_eq!(causes.len(), faults, "{now:?}");

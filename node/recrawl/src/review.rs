@@ -17,7 +17,7 @@ use crate::{
     absences::Absences,
     audit::Audit,
     baseline::Baseline,
-    census::{Census, Obstacle, State, count_example},
+    census::{Census, State, count_example},
     contents::short,
     fate,
     item::{Fate, Hold, best, is_unwritten},
@@ -104,8 +104,7 @@ impl<'a> Review<'a> {
         let has_vanished = is_unconfirmed || matches!(fate, Fate::Vanished);
         let is_kept = matches!(fate, Fate::Held(_)) && !is_present && !has_vanished;
         let owner = self.census.page(short(entry.row.owner));
-        let is_dropped = owner.is_some_and(|page| page.state == State::Unread(Obstacle::Exclusion));
-        let has_page = owner.is_some_and(|page| page.state == State::Read);
+        let has_page = owner.is_some_and(|page| page.state == State::Read && page.is_listing);
         let mut shortfall = None;
         // `Edit::Rewrite` leaves an empty digest.
         let lacks_line = wanted.is_some() || (!is_unkeyed && entry.row.digest.as_deref() == Some(&[]));
@@ -169,9 +168,7 @@ impl<'a> Review<'a> {
                 tally.keys += u64::from(is_present && !is_unkeyed);
                 tally.kept += u64::from(is_kept);
                 tally.unconfirmed += u64::from(is_unconfirmed);
-                if has_vanished && is_dropped {
-                    tally.dropped += 1;
-                } else if has_vanished {
+                if has_vanished {
                     count_example(&mut tally.vanished, 1, url);
                     tally.unlisted += u64::from(has_page);
                 }

@@ -27,12 +27,10 @@ pub(crate) struct Tally {
     pub kept: u64,
     /// Those that have vanished from the site, and the URL of one.
     pub vanished: (u64, String),
-    /// Those of them whose page is still there.
+    /// Those of them whose listing is still there.
     pub unlisted: u64,
     /// Those of them that stay, although their site passes.
     pub unconfirmed: u64,
-    /// Those that the user has excluded and dropped.
-    pub dropped: u64,
     fields: Vec<Field>,
     /// The names for `fields`, if the rule does not declare them.
     names: Vec<String>,

@@ -7,7 +7,6 @@ pub mod diff;
 mod linkers;
 pub mod notice;
 pub mod pages;
-mod pairing;
 mod referrers;
 mod simhash;
 mod tally;

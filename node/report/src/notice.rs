@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_netproto::wire::v1::ShortfallList;
 use dolomedes_options::{options::NotifyOn, redact};
-use dolomedes_results::{fault::shortfall::stops_at_budget, record::Change};
+use dolomedes_results::{fault::shortfall::stops_at_budget, feed::Difference, record::Change};
 use serde_json::{Value, json};
 
-use crate::changes::{Difference, Round};
+use crate::changes::Round;
 
 /// The changes and shortfalls that a message lists, and the bytes of JSON that each kind may take.
 const MAX_LISTED: usize = 10;

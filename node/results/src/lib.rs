@@ -3,6 +3,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod fault;
+pub mod feed;
 mod items;
 mod lines;
 mod log;
@@ -13,6 +14,7 @@ mod state;
 mod stored;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 
 pub use self::{
     items::CurrentItems,

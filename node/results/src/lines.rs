@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use memchr::{memchr, memmem, memrchr};
 use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{
@@ -88,6 +89,38 @@ impl Lines {
             }
         }
         Ok(others)
+    }
+
+    /// Visits each line that contains `needle`, with its place. It is several times faster than a pass by lines.
+    pub(crate) fn search(&self, needle: &[u8], mut visit: impl FnMut(u64, &[u8])) -> anyhow::Result<()> {
+        const BLOCK_BYTES: usize = 256 << 10;
+        let finder = memmem::Finder::new(needle);
+        let mut buffer = vec![0; BLOCK_BYTES];
+        let mut base = 0;
+        for source in &self.0 {
+            let mut offset = 0;
+            while offset < source.length {
+                let left = source.length - offset;
+                let length = left.min(buffer.len() as u64) as usize;
+                source.file.read_exact_at(&mut buffer[..length], offset).context(CHANGED)?;
+                let last = if length as u64 == left { Some(length - 1) } else { memrchr(b'\n', &buffer) };
+                let Some(last) = last else {
+                    buffer.resize(2 * length, 0);
+                    continue;
+                };
+
+                let block = &buffer[..=last];
+                let mut end = 0;
+                while let Some(found) = finder.find(&block[end..]).map(|at| end + at) {
+                    let start = memrchr(b'\n', &block[..found]).map_or(0, |at| at + 1);
+                    end = memchr(b'\n', &block[found..]).map_or(block.len(), |at| found + at + 1);
+                    visit(base + offset + start as u64, trim(&block[start..end]));
+                }
+                offset += block.len() as u64;
+            }
+            base += source.length;
+        }
+        Ok(())
     }
 
     /// The state of each page in these records.

@@ -4,6 +4,7 @@ use std::{
     fs::File,
     io::{self, BufReader},
     path::Path,
+    sync::LazyLock,
 };
 
 use anyhow::Context as _;
@@ -14,6 +15,7 @@ use crate::{
     publication::{Publication, site_of},
     state::Event,
     stored::Item,
+    timeline::{Refusal, Timeline},
 };
 
 /// All lines of items, whether they are published or not.
@@ -25,7 +27,11 @@ pub struct ItemLog {
     pub earlier_bytes: u64,
     /// `None` for the output of a release without audits, all of which counts.
     pub publication: Option<Publication>,
+    /// The last step that counts, unless all do.
+    pub until: Option<usize>,
 }
+
+static NO_TIMELINE: LazyLock<Timeline> = LazyLock::new(Timeline::default);
 
 /// What a line means to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,15 +69,27 @@ fn open_if_present(path: &Path) -> anyhow::Result<Option<File>> {
 impl Publication {
     /// That of an output directory, if it has one.
     pub fn open(out: &Path) -> anyhow::Result<Option<Self>> {
-        let path = out.join(PUBLICATION_FILE);
-        let read = open_if_present(&path)?.map(|file| Self::read_from(BufReader::new(file)));
-        read.transpose().with_context(|| {
-            format!(
-                "cannot read `{}`; restore it, or remove it to publish every site as it is now",
-                path.display()
-            )
-        })
+        read_publication(out, Self::read_from)
     }
+
+    /// Only its timeline.
+    pub fn open_timeline(out: &Path) -> anyhow::Result<Timeline> {
+        Ok(read_publication(out, Self::read_timeline)?.unwrap_or_default())
+    }
+}
+
+fn read_publication<T>(
+    out: &Path,
+    read: fn(BufReader<File>) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<T>> {
+    let path = out.join(PUBLICATION_FILE);
+    let read = open_if_present(&path)?.map(|file| read(BufReader::new(file)));
+    read.transpose().with_context(|| {
+        format!(
+            "cannot read `{}`; restore it, or remove it to publish every site as it is now",
+            path.display()
+        )
+    })
 }
 
 impl ItemLog {
@@ -90,7 +108,26 @@ impl ItemLog {
             return Ok(None);
         }
         let named = files.into_iter().map(|(name, file)| (out.join(name).display().to_string(), file));
-        Ok(Some(Self { lines: Lines::of(named)?, earlier_bytes, publication }))
+        Ok(Some(Self { lines: Lines::of(named)?, earlier_bytes, publication, until: None }))
+    }
+
+    /// That of its publication.
+    pub fn timeline(&self) -> &Timeline {
+        self.publication.as_ref().map_or(&NO_TIMELINE, |publication| &publication.timeline)
+    }
+
+    /// Leaves readers the lines that were published at a time.
+    pub fn rewind(&mut self, time_ms: u64) -> Result<(), Refusal> {
+        self.until = Some(self.timeline().step_at(time_ms)?);
+        Ok(())
+    }
+
+    /// The position of the step that has published the item on the line at `place`, which was fetched at `time_ms`.
+    pub(crate) fn step_of(&self, place: u64, item: &Item<'_>, time_ms: u64) -> Option<usize> {
+        if place < self.earlier_bytes {
+            return self.standing(place, item).is_visible().then_some(0);
+        }
+        self.publication.as_ref()?.step_of(item, time_ms)
     }
 
     /// That of the item on the line at `place`.
@@ -100,6 +137,15 @@ impl ItemLog {
         if place < self.earlier_bytes {
             let is_kept = site.is_some_and(|site| site.keeps_earlier);
             return if is_kept { Standing::Published } else { Standing::Replaced };
+        }
+
+        if let Some(until) = self.until {
+            let step = self.step_of(place, item, item.event(place).rank.time_ms);
+            return if step.is_some_and(|step| step <= until) {
+                Standing::Published
+            } else {
+                Standing::Staged
+            };
         }
 
         let version = item.version.unwrap_or(0);

@@ -1,13 +1,19 @@
 //! What the audits have published. The lines of items are only a staging area: each site has a mark, and readers see its lines up
 //! to that version. A site that fails its audit keeps its mark. A core.
 
-use std::{collections::BTreeMap, io::Write};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{BufRead, Write},
+};
 
 use anyhow::{Context as _, ensure};
 use dolomedes_machine::command::shortfalls::Shortfall;
 use serde::{Deserialize, Serialize};
 
-use crate::stored::Item;
+use crate::{
+    stored::Item,
+    timeline::{Step, Timeline},
+};
 
 /// The format of the stored form.
 const FORMAT: u32 = 7;
@@ -19,21 +25,68 @@ pub fn site_of(url: &str) -> &str {
     authority.rsplit('@').next().unwrap_or_default().trim_prefix("www.")
 }
 
+/// The site that a user means by a host or a URL.
+pub fn site_named(text: &str) -> String {
+    let text = text.to_lowercase();
+    let name = if text.contains("://") { site_of(&text) } else { text.trim_prefix("www.") };
+    name.trim_suffix("/").to_owned()
+}
+
 /// The result of the last audit of a crawl or job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Publication {
     /// Rises with each audit, and is 0 before the first.
     pub number: u64,
-    /// When it was made, in Unix milliseconds.
-    pub at_ms: u64,
     /// The highest version that it knows of.
     pub upto: u64,
-    /// Identifies the options of a standalone crawl, so that `--fresh` can tell whether it repeats that crawl.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub recipe: String,
+    /// Present for a standalone crawl.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<Recipe>,
+    /// This publication and the earlier ones.
+    pub timeline: Timeline,
     /// By name. The lines of any other site are provisional: it has no rows yet that they could harm.
     #[serde(skip)]
     pub sites: BTreeMap<String, Site>,
+}
+
+/// What decides which rows a standalone crawl gives, so that `--fresh` can tell whether it repeats that crawl.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Recipe {
+    /// A digest of the scope and the rules.
+    pub options: String,
+    /// By site, a digest of each seed.
+    pub seeds: BTreeMap<String, BTreeSet<String>>,
+    /// The limits on pages and bytes.
+    pub budgets: [Option<u64>; 4],
+    /// The site whose keys are hashed without its name, which decides the ids. `None` if all are, as in 0.1.3.
+    pub first_site: Option<String>,
+}
+
+impl Recipe {
+    /// Whether it leads to all the rows that `last` has given for a site.
+    pub fn covers(&self, last: &Self, site: &str) -> bool {
+        // Any seed may lead to a site that has none.
+        let is_seeded = last.seeds.contains_key(site);
+        let mut needed = last.seeds.iter().filter(|(name, _)| !is_seeded || *name == site);
+        let has_seeds =
+            needed.all(|(name, seeds)| self.seeds.get(name).is_some_and(|own| own.is_superset(seeds)));
+        let has_budgets = self
+            .budgets
+            .iter()
+            .zip(last.budgets)
+            .all(|(own, last)| own.unwrap_or(u64::MAX) >= last.unwrap_or(u64::MAX));
+        let has_ids = last.first_site.is_some() || self.seeds.len() <= 1;
+        self.options == last.options && has_seeds && has_budgets && has_ids
+    }
+}
+
+/// The end of a hold.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Release {
+    /// The site's [`mark`](Site::mark) until then.
+    pub mark: Option<u64>,
+    /// The time of the step that has published the lines above it.
+    pub at_ms: u64,
 }
 
 /// One site in a [`Publication`].
@@ -61,6 +114,9 @@ pub struct Site {
     /// Present if it has failed its last audit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<Box<Hold>>,
+    /// Those that the timeline still has, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<Release>,
     /// The pages that the last round could not read.
     pub failed_pages: u64,
     /// Why it is held, or else what it lacks.
@@ -168,6 +224,27 @@ impl Publication {
         site.is_none_or(|site| site.mark_before >= Some(item.version.unwrap_or(0)))
     }
 
+    /// The position of the step that has published the line of an item, which was fetched at `time_ms`.
+    pub fn step_of(&self, item: &Item<'_>, time_ms: u64) -> Option<usize> {
+        let first = self.timeline.first_with(item.version, time_ms)?;
+        let Some(site) = self.sites.get(site_of(&item.url)) else { return Some(first) };
+        let version = Some(item.version.unwrap_or(0));
+        if site.mark < version {
+            return None;
+        }
+        let release = site.releases.iter().rfind(|release| release.mark < version);
+        Some(release.map_or(first, |release| first.max(self.timeline.count_before(release.at_ms))))
+    }
+
+    /// Merges the outdated steps of the timeline into one.
+    pub fn trim(&mut self, is_outdated: impl Fn(&Step) -> bool) {
+        self.timeline.trim(is_outdated);
+        let start_ms = self.timeline.steps.first().map_or(u64::MAX, |step| step.at_ms);
+        for site in self.sites.values_mut() {
+            site.releases.retain(|release| release.at_ms > start_ms);
+        }
+    }
+
     /// Each site as users see it.
     pub fn views(&self) -> impl Iterator<Item = SiteView<'_>> {
         self.sites.iter().map(|(name, site)| SiteView {
@@ -184,9 +261,8 @@ impl Publication {
 
     /// The site with this name, or that of this URL.
     pub fn find(&self, wanted: &str) -> anyhow::Result<&str> {
-        let wanted = wanted.to_lowercase();
-        let name = if wanted.contains("://") { site_of(&wanted) } else { wanted.trim_prefix("www.") };
-        let found = self.sites.get_key_value(name.trim_suffix("/"));
+        let name = site_named(wanted);
+        let found = self.sites.get_key_value(&name);
         Ok(found.with_context(|| format!("there is no site `{name}`; `sites` lists them"))?.0)
     }
 
@@ -212,13 +288,21 @@ impl Publication {
         out.write_all(b"\n")
     }
 
+    fn read_head(input: &mut impl BufRead) -> anyhow::Result<Head<Self>> {
+        let head: Head<Self> = serde_json::from_str(&input.lines().next().context("it is empty")??)?;
+        ensure!(head.format == FORMAT, "it has format {}, which this release does not know", head.format);
+        Ok(head)
+    }
+
+    /// Reads only the timeline from the start of the stored form.
+    pub fn read_timeline(mut input: impl BufRead) -> anyhow::Result<Timeline> {
+        Ok(Self::read_head(&mut input)?.publication.timeline)
+    }
+
     /// Reads the stored form.
-    pub fn read_from(input: impl std::io::BufRead) -> anyhow::Result<Self> {
-        let mut lines = input.lines();
-        let first = lines.next().context("it is empty")??;
-        let Head::<Self> { format, sites, mut publication } = serde_json::from_str(&first)?;
-        ensure!(format == FORMAT, "it has format {format}, which this release does not know");
-        for line in lines {
+    pub fn read_from(mut input: impl BufRead) -> anyhow::Result<Self> {
+        let Head { sites, mut publication, .. } = Self::read_head(&mut input)?;
+        for line in input.lines() {
             let (name, site) = serde_json::from_str(&line?)?;
             publication.sites.insert(name, site);
         }
@@ -245,6 +329,33 @@ mod tests {
             ("", ""),
         ] {
             assert_eq!(site_of(url), site);
+        }
+    }
+
+    #[test]
+    fn a_recipe_covers_the_sites_whose_seeds_it_has_kept() {
+        let recipe = |seeds: &str, max_pages| {
+            let mut recipe = Recipe {
+                budgets: [max_pages, None, None, None],
+                first_site: Some("a".into()),
+                ..Recipe::default()
+            };
+            for seed in seeds.split(' ') {
+                recipe.seeds.entry(seed[..1].to_owned()).or_default().insert(seed.to_owned());
+            }
+            recipe
+        };
+        let last = recipe("a1 a2 b1", Some(10));
+        for (seeds, max_pages, covered) in [
+            ("b1 a2 a1", Some(10), "abx"),
+            ("a1 a2 b1 b2 c1", None, "abx"),
+            ("a1 b1", Some(20), "b"),
+            ("a1 a2", Some(10), "a"),
+            ("a1 a2 b1", Some(9), ""),
+        ] {
+            let sites =
+                ["a", "b", "x"].into_iter().filter(|site| recipe(seeds, max_pages).covers(&last, site));
+            assert_eq!(String::from_iter(sites), covered, "{seeds}");
         }
     }
 

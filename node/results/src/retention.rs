@@ -103,7 +103,13 @@ impl<'a> History<'a> {
             (record.request_event(number), record.error.is_some(), true)
         } else {
             let item = Item::parse(line)?;
-            (item.event(number), false, self.publication.is_none_or(|it| it.is_settled(&item)))
+            let event = item.event(number);
+            // Only the first step of a timeline can do without the lines that it has replaced.
+            let is_settled = self.publication.is_none_or(|it| {
+                it.is_settled(&item)
+                    && (it.timeline.steps.is_empty() || it.step_of(&item, event.rank.time_ms) == Some(0))
+            });
+            (event, false, is_settled)
         };
         anyhow::ensure!(event.rank.time_ms > 0, "its `fetched_at` is not a time");
         let is_old = event.rank.time_ms < self.cutoff_ms && is_settled;

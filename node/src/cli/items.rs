@@ -36,6 +36,9 @@ pub(super) struct TableArgs {
     /// Only the items of this rule; CSV and Parquet need it if several rules have items
     #[arg(long, value_name = "NAME")]
     rule: Option<String>,
+    /// The table as it was at this time, such as 2027-01-05, 2027-01-05T06:00:00Z or 7d
+    #[arg(long, value_name = "TIME", value_parser = dolomedes_options::units::time)]
+    at: Option<u64>,
     /// The format [default: by the extension of --file, or else jsonl]
     #[arg(long, value_name = "FORMAT")]
     format: Option<Format>,
@@ -156,7 +159,10 @@ async fn receive(client: &Client, name: &str) -> anyhow::Result<Lines> {
 }
 
 impl TableArgs {
-    fn write(&self, log: ItemLog, job: &str) -> anyhow::Result<Exit> {
+    fn write(&self, mut log: ItemLog, job: &str) -> anyhow::Result<Exit> {
+        if let Some(time_ms) = self.at {
+            log.rewind(time_ms)?;
+        }
         let format = self.format.or_else(|| table::format_of(self.file.as_ref()?, None).ok());
         if format.is_none() && self.file.is_some() {
             eprintln!(
@@ -178,7 +184,7 @@ impl TableArgs {
 
         let held =
             items.log.publication.iter().flat_map(|it| it.sites.values()).filter(|it| it.hold.is_some());
-        if let count @ 1.. = held.count() {
+        if let (count @ 1.., None) = (held.count(), self.at) {
             let sites = super::presets::counted(count, "site");
             eprintln!(
                 "warning: the rows of {sites} are from before a round that has failed its audit; `sites` says why"

@@ -99,8 +99,10 @@ enum Command {
     /// Save a site to browse offline, its pages as Markdown, or its files of one type
     #[command(mut_args(|arg| presets::download::FLAGS.show(arg)))]
     Download(Box<presets::download::DownloadArgs>),
-    /// Show what the last round of a crawl has changed
+    /// Show what a crawl has changed, in its last round or earlier, or follow its changes
     Changes(changes::ChangesArgs),
+    /// Show one item of a crawl over time
+    History(changes::HistoryArgs),
     /// Fetch one URL and show its redirects, protocol, TLS, timings, headers and robots.txt verdict
     Fetch(Box<fetch::FetchArgs>),
     /// Explain why a crawl has fetched a URL, or has not
@@ -212,6 +214,7 @@ pub fn main() -> ExitCode {
         Command::Check(args) => presets::check::run(*args),
         Command::Download(args) => presets::download::run(*args),
         Command::Changes(args) => changes::run(&args),
+        Command::History(args) => changes::history(&args),
         Command::Fetch(args) => fetch::run(*args),
         Command::Why(args) => why::run(args),
         Command::Items(args) => items::run(&args),

@@ -12,8 +12,11 @@ use dolomedes_netproto::{
     },
 };
 use dolomedes_options::clock::wall_ms;
-use dolomedes_report::changes::{self, Difference};
-use dolomedes_results::{ItemLog, publication::Publication};
+use dolomedes_results::{
+    ItemLog,
+    feed::{self, Difference},
+    publication::Publication,
+};
 use dolomedes_sink::sink::OutDir;
 use indicatif::HumanDuration;
 
@@ -54,7 +57,7 @@ pub(super) fn run(SitesArgs { out, action }: &SitesArgs) -> anyhow::Result<Exit>
 
     let _lock = OutDir::lock(out)?;
     let mut publication = Publication::open(out)?.context(NO_AUDIT)?;
-    anyhow::ensure!(!publication.recipe.is_empty(), "this is the export of a job; use `job sites --accept`");
+    anyhow::ensure!(publication.recipe.is_some(), "this is the export of a job; use `job sites --accept`");
     for site in &action.accept {
         publication.accept(site)?;
     }
@@ -135,5 +138,5 @@ fn show(log: &ItemLog, wanted: &str, as_json: bool) -> anyhow::Result<Exit> {
         let text = if as_json { serde_json::to_string(&change)? } else { change.to_string() };
         Ok(writeln!(std::io::stdout(), "{text}")?)
     };
-    unless_closed(changes::held(log, name, &mut print)).map(|()| Exit::Done)
+    unless_closed(feed::held(log, name, &mut print)).map(|()| Exit::Done)
 }

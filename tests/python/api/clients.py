@@ -34,6 +34,33 @@ def test_version_one():
     assert server.get("/v2/team/credit-usage")["success"]
 
 
+def test_change_tracking_spans_scrapes_and_crawls():
+    server, site = serve(), Site({"/": html("<h1>Shop</h1><p>Oak 10</p>" + links("/a")), **pages("/a")})
+    formats = ["markdown", {"type": "changeTracking", "modes": ["git-diff"]}]
+
+    def scrape(path, formats=formats):
+        return server.client.scrape(site.url(path), formats=formats).change_tracking
+
+    equal(scrape("/"), {"previousScrapeAt": None, "changeStatus": "new", "visibility": "visible"})
+    equal(scrape("/")["changeStatus"], "same")
+    site.routes["/"] = html("<h1>Shop</h1><p>Oak 12</p>" + links("/a"))
+    job = server.call("POST", "/v2/crawl", {"url": site.url(), "scrapeOptions": {"formats": formats}}).ok()["id"]
+    for _ in range(2):
+        front, other = (page.change_tracking for page in sorted(server.finished(job).data, key=lambda page: page.metadata.url))
+        equal((front["changeStatus"], other["changeStatus"]), ("changed", "new"))
+        contains(front["diff"]["text"], "-Oak 10\n+Oak 12")
+        equal([it["content"] for it in front["diff"]["json"]["files"][0]["chunks"][0]["changes"] if it["type"] == "add"], ["+Oak 12"])
+        equal(scrape("/")["changeStatus"], "same")
+
+    equal(scrape("/", [{"type": "changeTracking", "modes": [], "tag": "other"}])["changeStatus"], "new")
+    site.routes["/a"] = Response(status=500)
+    assert scrape("/a") is None
+    del site.routes["/a"]
+    equal(scrape("/a")["changeStatus"], "removed")
+    equal(V1FirecrawlApp(api_url=server.url, api_key="unused").scrape_url(site.url(), formats=["changeTracking"]).changeTracking.changeStatus, "same")
+    server.call("POST", "/v2/scrape", {"url": site.url(), "formats": [{"type": "changeTracking", "modes": ["json"]}]}).refused(400)
+
+
 def test_crawl_options():
     other = Site({"/old": redirect("/new"), "/new": html(links("/deeper")), **pages("/deeper")})
     site = Site({"/": html(links("/a?x=1", "/a?x=2", other.url("/old", "other.test"))), **pages("/a", "/listed")})

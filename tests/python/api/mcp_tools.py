@@ -40,6 +40,9 @@ async def collect(client, site):
         items += [item["data"] for item in page["items"]]
         cursor = page["cursor"] if page["has_more"] or not page["job_has_ended"] else ""
     equal(sorted(items, key=lambda item: item["price"]), wanted)
+    first = await use(client, "job_changes", job=job)
+    equal((first["changes"], (await use(client, "job_changes", job=job, cursor=first["cursor"]))["changes"]), ([], []))
+    equal([(it["change"], it["data"]) for it in (await use(client, "job_changes", job=job, item=site.url("/p/2")))["changes"]], [("new", wanted[2])])
     contains(json.dumps(await use(client, "why", job=job, url=site.url("/p/1"))), "fetched")
 
 

@@ -195,6 +195,9 @@ def test_keys_rounds_sinks_and_archives_work_with_callbacks():
     run = dolomedes.crawl(site.url(), listing, refresh=True, accept_gone=True, **options)
     assert sorted((item.change, item.data) for item in run) == [("changed", {"name": "Lamp 1", "price": 9}), ("gone", {})]
     assert sorted(run.to_pandas()["price"]) == sorted(run.to_arrow()["price"].to_pylist()) == [2.5, 3.5, 9]
+    *first_round, changed, gone = run.changes()
+    assert (len(first_round), gone.change, changed.fields) == (4, "gone", {"price": {"old": 1.5, "new": 9}})
+    assert list(run.changes(changed.cursor)) == [gone] and [it.data["price"] for it in run.history(changed.url)] == [1.5, 9]
     site.routes["/"] = html("Maintenance")
     with pytest.warns(IncompleteWarning, match="listing_broken"):
         assert list(dolomedes.crawl(site.url(), listing, refresh=True, **options)) == []

@@ -109,6 +109,15 @@ def test_fresh_keeps_the_table_through_an_outage_and_drops_what_is_gone(failure)
     assert not (user.home / "shops/published/earlier.jsonl").exists()
 
 
+def test_fresh_keeps_the_sites_whose_seeds_have_stayed():
+    market, oak, *_ = three_shops()
+    user = OnLaptop(market, again="--fresh")
+    user.night("--max-pages", 500)
+    market.shops = {"fir": Shop("fir", 5), "elm": market.shops["elm"], "oak": oak}
+    oak.left = 2
+    equal((user.night("--max-pages", 600, code=3), user.tables()), ({"oak": "held"}, user.truth()))
+
+
 def test_fresh_with_other_rules_starts_over():
     market, *_ = three_shops()
     user = OnLaptop(market, again="--fresh")
@@ -171,13 +180,27 @@ def test_a_row_keeps_its_identity_under_new_rules(change):
     equal([change["fields"] for change in changes if change["fields"]], [{"price": {"old": 107, "new": 5}}])
 
 
-def test_a_page_that_loses_its_key_keeps_its_row():
-    market, oak, *_ = three_shops()
+@pytest.mark.parametrize("has_pages", [True, False])
+def test_a_shop_that_loses_its_keys_is_held(has_pages):
+    market, oak, *_ = three_shops(has_pages=has_pages)
     user = OnLaptop(market)
     user.night()
-    oak.classes["sku"] = "code"
+    before = user.truth()
+    oak.classes["sku"], oak.prices["N"] = "code", 1
     for _ in range(2):
-        equal((user.night(code=3), user.tables()), ({"oak": "incomplete"}, user.truth()))
+        equal((user.night(code=3), user.tables()), ({"oak": "held"}, before))
+    oak.repair()
+    equal((user.night(), user.tables()), ({}, user.truth()))
+
+
+@pytest.mark.parametrize("again", ["--refresh", "--fresh"])
+@pytest.mark.parametrize("has_pages", [True, False])
+def test_a_notice_on_every_page_does_not_empty_a_small_shop(has_pages, again):
+    market, *_, ash = three_shops(has_pages=has_pages)
+    user = OnLaptop(market, again=again)
+    user.night()
+    ash.failing = lambda _: html("<h1>Back soon</h1>")
+    equal((list(user.night(code=3)), user.tables()), (["ash"], user.truth()))
 
 
 def test_a_failed_listing_keeps_no_row_of_another_shop():
@@ -198,6 +221,28 @@ def test_a_sale_and_a_sold_out_range_pass():
     sold_out = lambda sku: on_sale(sku).replace("class=price", "").replace("InStock", "OutOfStock")  # noqa: E731
     for oak.product, oak.factor in (on_sale, 1), (on_sale, 0.25), (sold_out, 1), (on_sale, 1):
         equal(user.night(), {})
+
+
+def test_a_first_sale_at_one_price_passes_and_so_does_its_end():
+    market, oak, *_ = three_shops()
+    user = OnLaptop(market)
+    user.edit(fields=FIELDS | {"was": {"css": "del"}})
+    market.shops["elm"].product = lambda sku, usual=market.shops["elm"].product: usual(sku).replace("</p>", "</p><del>1</del>")
+    usual, prices = oak.product, oak.prices
+    on_sale = lambda sku: usual(sku).replace("</p>", f"</p><del>{prices[sku]}</del>")  # noqa: E731
+    for oak.product, oak.prices in (usual, prices), (on_sale, dict.fromkeys(prices, 50)), (usual, prices):
+        equal((user.night(), user.tables()), ({}, user.truth()))
+
+    oak.prices = dict.fromkeys(prices, 5)
+    equal((user.night(code=3), user.kinds()), ({"oak": "held"}, ["values_implausible"]))
+
+
+def test_a_small_shop_that_loses_nearly_all_is_held():
+    shop = Shop("oak", 8)
+    user = OnLaptop(Market(shop))
+    user.night()
+    shop.left = 1
+    equal((user.night(code=3), user.tables()), ({"oak": "held"}, user.truth()))
 
 
 def test_a_damaged_publication_names_its_remedy():

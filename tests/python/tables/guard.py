@@ -41,11 +41,12 @@ def test_items_that_robots_txt_has_begun_to_disallow_are_a_shortfall():
     assert not spider.round("--accept-gone") and not spider.round() and len(spider.table()) == 11
 
 
-def test_the_items_of_excluded_pages_stay_until_they_are_dropped():
+def test_dropping_most_items_needs_acceptance_too():
     _, spider = shop()
     assert spider.round("--exclude", "/p/2$") == {"items_excluded"}
     drop = ["--exclude", "/p/2$", "--exclude", "/p/[0-8]$", "--drop-excluded"]
-    assert not spider.round(*drop) and len(spider.table()) == 3
+    assert spider.round(*drop) == {"gone_held"} and len(spider.table()) == 12
+    assert not spider.round(*drop, "--accept-gone") and len(spider.table()) == 3
 
 
 @pytest.mark.parametrize("shards", [1, 3])

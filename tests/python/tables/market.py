@@ -85,6 +85,9 @@ class User:
         assert self.verdict["complete"] == (not self.verdict["shortfalls"]), self.verdict
         return {shop_of(site["site"]): site["state"] for site in self.verdict["sites"]}
 
+    def changes(self, *more):
+        return json_lines(self("changes", "--json", *more).stdout)
+
     def kinds(self):
         return sorted(shortfall["kind"] for shortfall in self.verdict["shortfalls"])
 
@@ -103,6 +106,36 @@ class User:
         return {name: shop.table() for name, shop in self.market.shops.items()}
 
 
+class Reader:
+    """Keeps a copy of the table from the changes, each of which must start from the row that it has."""
+
+    def __init__(self):
+        self.cursor, self.rows = "", {}
+
+    def apply(self, change):
+        before = self.rows.pop(change.get("previous_id", change["id"]), None)
+        row = (shop_of(change["site"]), change["data"])
+        old = (row[0], row[1] | {name: field["old"] for name, field in change["fields"].items()})
+        assert before == (None if change["change"] == "new" else old), f"{change} after {before}"
+        if change["change"] != "gone":
+            self.rows[change["id"]] = row
+        self.cursor = change["cursor"]
+
+    def read(self, user, stop=lambda count: count):
+        """`stop` says after how many changes it is killed. Returns whether it has got all."""
+        changes = json_lines(user("changes", "--cursor", self.cursor, "--json").stdout)
+        count = stop(len(changes))
+        for change in changes[:count]:
+            self.apply(change)
+        return count >= len(changes)
+
+    def tables(self, user):
+        tables = {name: {} for name in user.market.shops}
+        for shop, data in self.rows.values():
+            tables[shop][data["sku"]] = (data["name"], data["price"])
+        return tables
+
+
 class OnLaptop(User):
     def __init__(self, market, *flags, again="--refresh"):
         super().__init__(market, *flags)
@@ -118,8 +151,8 @@ class OnLaptop(User):
     def publish_accepted(self, code=0):
         self.start(again=False).finish(code)
 
-    def changes(self):
-        return json_lines(self("changes", "--json").stdout)
+    def follow(self, *more):
+        return Child(binary(), "changes", "shops", "--follow", "--json", *more, cwd=self.home)
 
 
 class InCluster(User):
@@ -142,7 +175,5 @@ class InCluster(User):
     def publish_accepted(self, code=0):
         self("wait", "--strict", code=code)
 
-    def changes(self):
-        out = temporary_directory()
-        self("export", "--out", out)
-        return json_lines(Child(binary(), "changes", out, "--json").finish().stdout)
+    def follow(self, *more):
+        return self.cluster.start("job", "changes", "shops", "--follow", "--json", *more)

@@ -1,5 +1,5 @@
 """A month of nights on twenty shops. Each site's table is one that the site really had, or the verdict names that site, and a night
-with only ordinary changes raises no alarm.
+with only ordinary changes raises no alarm. A reader of the changes that stops anywhere has the same tables.
 
 NIGHTS_SEEDS sets the number of months, and NIGHTS_FIRST the first seed.
 """
@@ -11,7 +11,7 @@ import zlib
 import pytest
 
 from kit import Response, equal, html, wait_for
-from tables.market import InCluster, Market, OnLaptop, Shop
+from tables.market import InCluster, Market, OnLaptop, Reader, Shop
 
 FIRST = int(os.environ.get("NIGHTS_FIRST", 0))
 SEEDS = int(os.environ.get("NIGHTS_SEEDS", 1))
@@ -82,7 +82,7 @@ def test_each_table_is_one_that_its_shop_has_had(place, seed):
     flags = chance.choice([[], ["--only-changes"], ["--only-changes", "--keep", 2]])
     user = OnLaptop(market, *flags) if place == "laptop" else InCluster(market, *flags, "--shards", 1 + seed % 2, nodes=3)
     user.night()
-    tables, broken = user.tables(), {}
+    tables, broken, reader = user.tables(), {}, Reader()
 
     for night in range(2, NIGHTS + 1):
         for name, shop in market.shops.items():
@@ -116,4 +116,7 @@ def test_each_table_is_one_that_its_shop_has_had(place, seed):
         for name, truth in user.truth().items():
             assert now[name] == truth or name in named, f"night {night}: {name} is outdated, but not named, after {broken.get(name)}"
         equal({name: site["rows"] for name, site in user.sites().items() if name not in named}, {name: len(now[name]) for name in now if name not in named})
+        while not reader.read(user, lambda count: chance.randint(0, 4 * count)):
+            pass
+        equal(reader.tables(user), now)
         tables = now

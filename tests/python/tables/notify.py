@@ -78,6 +78,38 @@ def test_neither_an_outage_nor_a_crash_loses_a_message():
     assert len({it["id"] for it in chat.messages()[-3:]}) == 2
 
 
+@pytest.mark.parametrize(("status", "requests", "waiting"), [(400, 1, 0), (413, 1, 0), (403, 1, 1), (404, 1, 1), (410, 1, 1), (500, 3, 1)])
+def test_a_refusal_is_told_and_holds_up_no_later_message(status, requests, waiting):
+    _, chat, spider = setting()
+    chat.routes[SECRET] = Response("no_service\x1b[0m", "text/plain", status)
+    spider.round()
+    contains(spider.stderr, str(status), "no_service", but_not=["\x1b"])
+    assert len(chat.log) == requests
+
+    chat.routes[SECRET] = Response(status=204)
+    spider.round()
+    assert len(chat.log) == requests + waiting + 1
+
+
+def test_a_pause_that_the_service_asks_for_outlasts_the_run():
+    _, chat, spider = setting()
+    chat.routes[SECRET] = Response(status=429, headers={"Retry-After": "3600"})
+    for _ in range(2):
+        spider.round()
+        contains(spider.stderr, "429", "tried again")
+    assert len(chat.log) == 1
+
+
+def test_a_job_tries_a_new_address_at_once():
+    _, chat, spider = setting()
+    cluster = Cluster(1)
+    cluster("job", "submit", "--name", "a", "--rules", spider.file, "--notify", chat.url("/deleted"), *LOCAL, *QUICK, "--wait")
+    wait_for("the refusal", lambda: chat.log)
+    cluster("job", "update", "a", "--notify", chat.url(SECRET))
+    wait_for("the message", lambda: len(chat.log) > 1)
+    assert [request.path for request in chat.log] == ["/deleted", SECRET]
+
+
 def test_a_job_reports_each_round_although_a_node_is_lost():
     site, chat, spider = setting()
     cluster = Cluster(3)

@@ -1,10 +1,14 @@
 //! Keeps standalone crawls apart where they could meet: in the default directories, and in a database.
 
-use std::{collections::HashSet, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    path::PathBuf,
+};
 
 use anyhow::anyhow;
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_options::{Usage, redact};
+use dolomedes_results::publication::{Recipe, site_of};
 use dolomedes_rules::yaml::Yaml;
 use dolomedes_sink::sink::Standalone;
 use serde_json::Value;
@@ -74,16 +78,20 @@ pub fn first_site(config: &CrawlConfig) -> String {
     roots(config).first().map_or_default(|root| key_site(root, config.job.scope).to_owned())
 }
 
-/// Identifies the options that decide which rows a crawl gives.
-pub(super) fn recipe(config: &CrawlConfig) -> String {
-    let seeds = config.job.seeds.iter().map(|seed| redact::url_and_query(seed)).collect();
-    let job = JobSpec { seeds, out: PathBuf::new(), warc: false, ..config.job.clone() };
+/// What decides which rows a crawl gives.
+pub(super) fn recipe(config: &CrawlConfig, first_site: Option<String>) -> Recipe {
+    let digest = |text: &str| blake3::hash(text.as_bytes()).to_hex()[..16].to_owned();
+    let mut seeds = BTreeMap::<_, BTreeSet<_>>::new();
+    for seed in &config.job.seeds {
+        seeds.entry(site_of(seed).to_owned()).or_default().insert(digest(&redact::url_and_query(seed)));
+    }
+
+    let job = JobSpec { seeds: Vec::new(), out: PathBuf::new(), warc: false, ..config.job.clone() };
+    let rules = config.extract.rules.as_deref().map(row_rules);
+    let options = serde_json::json!([job, config.seed_file.as_ref().map(|it| it.to_string_lossy()), rules]);
     let run = &config.run;
     let budgets = [run.max_pages, run.max_bytes, run.max_pages_per_host, run.max_bytes_per_host];
-    let rules = config.extract.rules.as_deref().map(row_rules);
-    let parts =
-        serde_json::json!([job, config.seed_file.as_ref().map(|it| it.to_string_lossy()), budgets, rules]);
-    blake3::hash(parts.to_string().as_bytes()).to_hex()[..16].to_owned()
+    Recipe { options: digest(&options.to_string()), seeds, budgets, first_site }
 }
 
 /// A rule file without what only fills or checks the rows that it gives.

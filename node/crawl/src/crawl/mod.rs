@@ -475,7 +475,7 @@ async fn work_on(
             output: reconcile::publisher::Output {
                 dir: config.job.out.clone(),
                 sinks: delivery.clone(),
-                recipe: identity::recipe(config),
+                recipe: identity::recipe(config, history.first_site.clone()),
             },
         });
 

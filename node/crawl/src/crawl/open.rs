@@ -124,13 +124,21 @@ pub(crate) async fn embedded(config: &CrawlConfig, watch: &Watch, clock: Clock) 
 fn keep_published_rows(config: &CrawlConfig, watch: &Watch) -> anyhow::Result<()> {
     let out = &config.job.out;
     if config.extract.rules.is_some() {
-        match files::carry_over(out, &identity::recipe(config)) {
+        match files::carry_over(out, identity::recipe(config, None)) {
+            Ok(0) => return Ok(()),
+            Ok(emptied) => {
+                let sites = if emptied == 1 { "1 site".to_owned() } else { format!("{emptied} sites") };
+                watch.notify(format!(
+                    "--fresh drops the earlier rows of {sites} at once, because the seeds, scope, budgets or rules are not the same"
+                ));
+                return Ok(());
+            }
             Err(error) if error.downcast_ref::<dolomedes_storage::Error>().is_none() => {
                 watch.notify(format!(
                     "warning: the earlier rows are not kept until the new ones pass their audit: {error:#}"
                 ));
             }
-            carried => return carried,
+            Err(error) => return Err(error),
         }
     }
     files::forget(out)
@@ -346,7 +354,8 @@ pub(crate) async fn take_job(
     let Some((queue, spec, info)) = stored else {
         let mut spec = JobSpec { hash_seed: random_seed()?, seeds: Vec::new(), ..config.job.clone() };
         apply::update(&mut spec, config)?;
-        spec.history = History { first_site: Some(identity::first_site(config)), ..History::default() };
+        let first_site = files::first_site(&config.job.out).unwrap_or_else(|| identity::first_site(config));
+        spec.history = History { first_site: Some(first_site), ..History::default() };
         spec.begin_run(config);
         let create = Command::CreateQueue {
             name: JOB.to_owned(),

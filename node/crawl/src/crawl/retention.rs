@@ -3,17 +3,38 @@
 use std::{convert::Infallible, future::pending};
 
 use dolomedes_options::clock::wall_ms;
-use dolomedes_sink::sink::retention::{self, Policy};
+use dolomedes_results::publication::Publication;
+use dolomedes_sink::sink::{
+    OutDir,
+    retention::{self, Policy},
+};
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{CrawlConfig, RunConfig};
+use crate::{
+    config::{CrawlConfig, RunConfig},
+    publication,
+};
 
 /// Removes outdated history while the crawl's files are closed, and returns what to tell the user. `progress` gets a count of lines. Blocks.
 pub fn prune(config: &CrawlConfig, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Option<String>> {
     let Some(keep) = config.run.keep else { return Ok(None) };
+    trim_timeline(config)?;
     let policy = Policy { keep, is_continuous: config.run.every_ms.is_some(), now_ms: wall_ms() };
     let pruned = retention::prune(config.sink_settings(), &config.data_dir.join("sinks"), policy, progress)?;
     Ok(pruned.message().filter(|_| !config.output.quiet))
+}
+
+/// The last publication may be from a run without `--keep`.
+fn trim_timeline(config: &CrawlConfig) -> anyhow::Result<()> {
+    let out = &config.job.out;
+    let _lock = OutDir::lock(out)?;
+    let Some(mut publication) = Publication::open(out)? else { return Ok(()) };
+    let steps = publication.timeline.steps.len();
+    publication::trim(&mut publication, &config.run, wall_ms());
+    if publication.timeline.steps.len() < steps {
+        publication::files::store(out, &publication)?;
+    }
+    Ok(())
 }
 
 /// Interrupts a crawl that never ends, when it is time to prune.

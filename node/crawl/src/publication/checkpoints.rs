@@ -5,7 +5,7 @@ use std::io::{BufReader, BufWriter, Read as _};
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use dolomedes_results::publication::Publication;
+use dolomedes_results::{publication::Publication, timeline::Timeline};
 use flate2::{Compression, read::ZlibDecoder, write::ZlibEncoder};
 use prost::Message as _;
 
@@ -15,6 +15,7 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// Bounds what a spoilt checkpoint can make a reader do. It is enough for the largest census.
 const MAX_CHUNKS: u32 = 2_048;
 const MAX_BYTES: u64 = 4 << 30;
+const MAX_TIMELINE_BYTES: u64 = 4 << 20;
 /// A further checkpoint is missing if the publication was replaced during the read.
 const READS: usize = 3;
 
@@ -71,6 +72,20 @@ pub async fn read<F: Future<Output = anyhow::Result<Bytes>>>(
         return tokio::task::spawn_blocking(decode).await?.map(Some).context(Damaged(name(job)));
     }
     bail!(Damaged(name(job)))
+}
+
+/// Reads only the timeline, which fits into the first checkpoint.
+pub async fn read_timeline<F: Future<Output = anyhow::Result<Bytes>>>(
+    job: &str,
+    get: impl Fn(String) -> F,
+) -> anyhow::Result<Timeline> {
+    let stored = get(name(job)).await?;
+    if stored.is_empty() {
+        return Ok(Timeline::default());
+    }
+    let head = Head::decode(stored).context(Damaged(name(job)))?;
+    let input = ZlibDecoder::new(&head.first[..]).take(MAX_TIMELINE_BYTES);
+    Publication::read_timeline(BufReader::new(input)).context(Damaged(name(job)))
 }
 
 /// The right to replace the publication of a job, unless somebody else does so first.

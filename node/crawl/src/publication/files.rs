@@ -9,7 +9,7 @@ use std::{
 use anyhow::Context as _;
 use dolomedes_results::{
     CurrentItems, EARLIER_FILE, Item, ItemLog, PUBLICATION_FILE,
-    publication::{Publication, site_of},
+    publication::{Publication, Recipe, site_of},
 };
 use dolomedes_storage::file;
 
@@ -50,9 +50,10 @@ pub(crate) fn forget(out: &Path) -> anyhow::Result<()> {
 }
 
 /// Before `--fresh` deletes the items, saves the published rows. Readers keep seeing them until their site passes an audit, if
-/// the new crawl has the same `recipe`. Otherwise they only tell a database which of its rows are outdated. Blocks.
-pub(crate) fn carry_over(out: &Path, recipe: &str) -> anyhow::Result<()> {
-    let Some(log) = ItemLog::open(out)? else { return forget(out) };
+/// the new `recipe` covers them. Otherwise they only tell a database which of its rows are outdated. Returns the number of
+/// sites that start empty. Blocks.
+pub(crate) fn carry_over(out: &Path, mut recipe: Recipe) -> anyhow::Result<usize> {
+    let Some(log) = ItemLog::open(out)? else { return forget(out).map(|()| 0) };
     let mut items = CurrentItems::read(log, &mut |_| {})?;
     let mut carried = HashSet::new();
     replace(&out.join(EARLIER_FILE), |file| {
@@ -64,13 +65,24 @@ pub(crate) fn carry_over(out: &Path, recipe: &str) -> anyhow::Result<()> {
         copied.map_err(io::Error::other)
     })?;
 
-    let last = items.log.publication.take().filter(|last| last.recipe == recipe);
-    let mut sites = last.map_or_default(|last| last.sites);
-    sites.retain(|name, _| carried.contains(name));
+    let Publication { recipe: last, mut sites, .. } = items.log.publication.take().unwrap_or_default();
+    sites.retain(|name, _| {
+        carried.contains(name) && last.as_ref().is_some_and(|last| recipe.covers(last, name))
+    });
     for site in sites.values_mut() {
         (site.mark, site.mark_before, site.keeps_earlier) = (None, None, true);
+        site.releases.clear();
     }
-    store(out, &Publication { recipe: recipe.to_owned(), sites, ..Publication::default() })
+    recipe.first_site = last.filter(|_| !sites.is_empty()).and_then(|last| last.first_site);
+    let emptied = carried.len() - sites.len();
+    store(out, &Publication { recipe: Some(recipe), sites, ..Publication::default() })?;
+    Ok(emptied)
+}
+
+/// The [`Recipe::first_site`] that gives new rows the ids of those from before `--fresh`. Blocks.
+pub(crate) fn first_site(out: &Path) -> Option<String> {
+    let publication = Publication::open(out).ok()??;
+    publication.recipe?.first_site.filter(|_| publication.sites.values().any(|site| site.keeps_earlier))
 }
 
 /// Prepares the publication for a run with rules, and returns it. `is_new`: the output has no item yet. Blocks.

@@ -18,7 +18,12 @@ use prost::Message as _;
 use url::Url;
 
 use super::{Order, Orders, Reconciler, history, publisher::Publisher, tables::Tables};
-use crate::{frontier::Frontier, model::shortfall::Kind, publication::files, stages::s7_commit::Finished};
+use crate::{
+    frontier::Frontier,
+    model::shortfall::Kind,
+    publication::{self, files},
+    stages::s7_commit::Finished,
+};
 
 struct Scanner<'a> {
     own: &'a Reconciler,
@@ -87,7 +92,7 @@ pub(super) async fn run(
         account.add(1, Kind::Unreconciled.at("", &cause));
         return scanner.publish(publisher, Audit::skipped(), account, &baseline, false).await;
     };
-    let (has_rows, is_idle) = (census.keeps_pages, census.has_ended && !pass.is_scheduled());
+    let (has_rows, has_stayed_ended) = (census.keeps_pages, census.has_ended);
     let mut review = Review::new(pass, census, obstacle);
     if has_rows {
         scanner.review_keys(&mut review).await?;
@@ -111,7 +116,7 @@ pub(super) async fn run(
         history::record(&scanner.head, &own.reporter.job, round, pass.is_scheduled()).await?;
     }
     let (audit, shortfalls) = review.into_result();
-    scanner.publish(publisher, audit, shortfalls, &baseline, is_idle).await
+    scanner.publish(publisher, audit, shortfalls, &baseline, has_stayed_ended).await
 }
 
 impl Scanner<'_> {
@@ -272,20 +277,25 @@ impl Scanner<'_> {
         self.edit_keys(all(Edit::Written(()))).await.map(drop)
     }
 
-    /// Moves the marks of the sites that have passed, and brings the tables of the sinks up to them. `is_idle`: no page has been
-    /// in flight since the pass began.
+    /// Moves the marks of the sites that have passed, and brings the tables of the sinks up to them. `has_ended`: no page has
+    /// been visited since the pass began.
     async fn publish(
         &self,
         publisher: Publisher<'_>,
         audit: Audit,
         mut shortfalls: Account,
         baseline: &Baseline,
-        is_idle: bool,
+        has_ended: bool,
     ) -> anyhow::Result<()> {
         let (own, pass) = (self.own, self.pass);
+        let is_idle = has_ended && !pass.is_scheduled();
         let sites = if own.frontier.has_audits() { audit.short_sites() } else { Vec::new() };
         let upto = pass.shards.iter().map(|status| status.now).fold(self.version.load(Relaxed), u64::max);
-        let Some(next) = publisher.store(audit.publish(pass.publication, upto, wall_ms())).await? else {
+        let now_ms = wall_ms();
+        let is_due = pass.shards.iter().any(|status| status.next_due.is_some_and(|due| due <= now_ms));
+        let mut next = audit.publish(pass, upto, now_ms, is_idle || has_ended && !is_due);
+        publication::trim(&mut next, &own.run, now_ms);
+        let Some(next) = publisher.store(next).await? else {
             // The queues are not reconciled, so another pass follows.
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use dolomedes_results::publication::Publication;
+use dolomedes_results::publication::{Publication, Recipe};
 use dolomedes_sink::sink::Outputs;
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -22,7 +22,7 @@ pub(crate) struct Output {
     pub dir: PathBuf,
     pub sinks: Arc<Outputs>,
     /// See [`Publication::recipe`].
-    pub recipe: String,
+    pub recipe: Recipe,
 }
 
 pub(super) struct Publisher<'a> {
@@ -62,6 +62,7 @@ impl<'a> Publisher<'a> {
             }
             if !frontier.has_audits() {
                 next.upto = u64::MAX;
+                next.timeline = Default::default();
             }
             return Ok(turn.replace(&next).await?.then_some(next));
         }
@@ -73,7 +74,7 @@ impl<'a> Publisher<'a> {
             spawn_blocking(move || sinks.flush()).await??;
             sleep(POLL).await;
         }
-        next.recipe.clone_from(&output.recipe);
+        next.recipe = Some(output.recipe.clone());
         let out = output.dir.clone();
         spawn_blocking(move || files::store(&out, &next).map(|()| Some(next))).await?
     }

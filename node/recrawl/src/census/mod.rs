@@ -347,7 +347,15 @@ impl Census {
                 url.take_if(|_| differs);
             }
         }
-        let counted = stock.earlier.as_ref().filter(|_| stock.is_hidden()).unwrap_or(&stock.latest);
+        // A page whose items lack their keys has not been read whole, but the audit has to see those items.
+        let lacks_keys = stock.latest.rules.iter().any(|rule| {
+            rule.items > 0
+                && rule.keys.is_empty()
+                && !stock.latest.lacks_ids
+                && rules.profile(&rule.name).is_some_and(|it| !it.key.is_empty())
+        });
+        let counted =
+            stock.earlier.as_ref().filter(|_| stock.is_hidden() && !lacks_keys).unwrap_or(&stock.latest);
         for rule in &counted.rules {
             *self.matched.entry(rule.name.clone()).or_default() |= rule.items > 0 || rule.left_out > 0;
         }

@@ -6,6 +6,7 @@ mod authority;
 mod cluster;
 pub mod describe;
 mod disk;
+mod history;
 mod jobs;
 mod locks;
 mod monitor;

@@ -11,7 +11,10 @@ use serde_json::Value;
 use tonic::Request;
 
 use super::Role;
-use crate::jobs::{PREFIX, spec::WEBHOOK_PREFIX};
+use crate::jobs::{
+    PREFIX,
+    spec::{TRACKED_PREFIX, WEBHOOK_PREFIX},
+};
 
 pub(super) fn is_reader<T>(request: &Request<T>) -> bool {
     request.extensions().get() == Some(&Role::Read)
@@ -47,7 +50,7 @@ fn list<'a>(options: &'a mut Value, name: &str) -> impl Iterator<Item = &'a mut 
     options.get_mut(name).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-/// Masks the published rules of a job, and the address and metadata of its webhook.
+/// Masks the published rules of a job, the address and metadata of its webhook, and the pages that others have scraped.
 pub(super) fn mask_checkpoint(name: &str, value: &mut Bytes) {
     if value.is_empty() {
         return;
@@ -55,6 +58,8 @@ pub(super) fn mask_checkpoint(name: &str, value: &mut Bytes) {
     let job = name.strip_prefix(PREFIX).and_then(|rest| rest.split('/').next());
     if job.is_some_and(|job| name == checkpoint_name(job)) {
         *value = masked_rules(&String::from_utf8_lossy(value)).into();
+    } else if name.starts_with(TRACKED_PREFIX) {
+        *value = MASK.into();
     } else if name.starts_with(WEBHOOK_PREFIX) {
         let mut webhook: serde_json::Map<String, Value> = serde_json::from_slice(value).unwrap_or_default();
         webhook.insert("url".to_owned(), MASK.into());

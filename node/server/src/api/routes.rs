@@ -66,6 +66,7 @@ impl Api {
                 Read [Why SearchNode];
             v1::gone_items_server::GoneItemsServer<_> = results::ResultService(api()),
                 Read [ReadGone ReadNodeGone];
+            v1::history_server::HistoryServer<_> = super::history::HistoryService::new(api()), Read [ReadChanges];
             v1::jobs_server::JobsServer<_> = jobs::JobService(api()),
                 Read [ListJobs ShowJob JobOnNode Export], Write [SubmitJob AddSeeds SetJobState UpdateJob
                 DeleteJob];

@@ -23,6 +23,8 @@ use super::losses::Losses;
 pub const PREFIX: &str = "job/";
 /// The name prefix of the checkpoints of pending webhooks. They are not under their jobs' names, so that all can be listed.
 pub const WEBHOOK_PREFIX: &str = "job-webhook/";
+/// Starts the names of the checkpoints with the pages of the format `changeTracking`.
+pub const TRACKED_PREFIX: &str = "tracked-pages/";
 /// Maximum size of a job's CA certificates.
 pub const MAX_CA_BYTES: usize = 256 << 10;
 

@@ -6,8 +6,9 @@ use anyhow::Context as _;
 use dolomedes_crawl::{
     config::{CrawlConfig, notify::Target},
     crawl::End,
-    post::Outbox,
+    post::{Outbox, Retry},
 };
+use dolomedes_options::clock::wall_ms;
 use dolomedes_report::{changes::Round, notice::Notice};
 use dolomedes_results::{Lines, PAGES_FILE};
 use dolomedes_telemetry::notice;
@@ -17,6 +18,8 @@ use crate::cli::Exit;
 
 /// The pauses between the attempts of one run.
 const PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
+/// A service that asks for a longer pause gets its message from a later run.
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Notifier {
     target: Target,
@@ -64,7 +67,9 @@ impl Notifier {
                 );
             }
         }
-        self.store(&Outbox { is_owed: true, ..self.load().unwrap_or_default() })
+        let mut outbox = self.load().unwrap_or_default();
+        outbox.is_owed = true;
+        self.store(&outbox)
     }
 
     /// Call it after the crawl, which does not fail with it.
@@ -94,13 +99,26 @@ impl Notifier {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let mut pauses = PAUSES.into_iter();
         while !outbox.pending.is_empty() {
-            let has_arrived = runtime.block_on(outbox.deliver(&self.target, 0));
+            let quiet = Duration::from_millis(outbox.quiet_until_ms.saturating_sub(wall_ms()));
+            if quiet > MAX_WAIT {
+                break;
+            }
+            std::thread::sleep(quiet);
+
+            let delivered = runtime.block_on(outbox.deliver(&self.target));
             // A crawl has only a few attempts in each run, so the bound on the outbox limits them.
             outbox.attempts = 0;
+            if delivered == Err(Retry::Never) {
+                notice!("warning: {}", outbox.error.take().unwrap_or_default());
+            }
             self.store(&outbox)?;
-            if !has_arrived {
-                let Some(pause) = pauses.next() else { break };
-                std::thread::sleep(pause);
+            match delivered {
+                Ok(()) | Err(Retry::Never) => {}
+                Err(Retry::Later) => break,
+                Err(Retry::Soon | Retry::After(_)) => match pauses.next() {
+                    Some(pause) => std::thread::sleep(pause),
+                    None => break,
+                },
             }
         }
         if let Some(error) = outbox.error {

@@ -165,6 +165,24 @@ enum JobCommand {
         #[command(flatten)]
         table: super::items::TableArgs,
     },
+    /// Show how a job's items have changed, in its last round or earlier, or follow their changes
+    Changes {
+        #[command(flatten)]
+        to: To,
+        /// Job name
+        name: String,
+        #[command(flatten)]
+        selection: super::changes::Selection,
+    },
+    /// Show one item of a job over time
+    History {
+        #[command(flatten)]
+        to: To,
+        /// Job name
+        name: String,
+        #[command(flatten)]
+        subject: super::changes::Subject,
+    },
     /// List the sites of a job with the result of their audit, or show or accept a round that is held
     Sites {
         #[command(flatten)]
@@ -250,6 +268,15 @@ async fn execute(command: JobCommand) -> anyhow::Result<Exit> {
             if lines.is_empty() { Ok(Exit::Done) } else { say(&lines.join("\n")) }
         }
         JobCommand::Items { to, name, table } => super::items::of_job(&to.client()?, &name, table).await,
+        JobCommand::Changes { to, name, selection } => {
+            let client = to.client()?;
+            tokio::task::spawn_blocking(move || super::changes::of_job(&client, &name, &selection)).await?
+        }
+        JobCommand::History { to, name, subject } => {
+            let client = to.client()?;
+            tokio::task::spawn_blocking(move || super::changes::history_of_job(&client, &name, &subject))
+                .await?
+        }
         JobCommand::Sites { to, name, action } => super::sites::of_job(&to.client()?, &name, &action).await,
         JobCommand::Copies(args) => copies::run(args).await,
         JobCommand::Salvage { name, data_dir, out, partial, json } => {

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json, value::RawValue};
 use url::Url;
 
+use super::tracking::{Tracked, Tracking};
+
 pub(super) const STILL_CHECKS_TLS: &str = "certificates are checked despite `skipTlsVerification`";
 const NO_CONTENT: &str = "this type of file has no content in these formats";
 /// The keys of `metadata` that a page's own tags must not set.
@@ -31,6 +33,7 @@ pub(super) struct Formats {
     pub html: bool,
     pub raw_html: bool,
     pub links: bool,
+    pub tracking: Option<Tracking>,
     pub main: bool,
     pub include: Vec<String>,
     pub exclude: Vec<String>,
@@ -78,7 +81,7 @@ impl Formats {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Document {
     #[serde(skip_serializing_if = "Option::is_none")]
-    markdown: Option<String>,
+    pub markdown: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     html: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,6 +90,11 @@ pub(super) struct Document {
     links: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     screenshot: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change_tracking: Option<Tracked>,
+    /// In Unix milliseconds.
+    #[serde(skip)]
+    pub fetched_ms: u64,
     /// Clients keep the keys in here that they do not know.
     pub metadata: Metadata,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,12 +104,12 @@ pub(super) struct Document {
 #[derive(Clone, Default, Serialize, JsonSchema)]
 #[schemars(extend("required" = ["url", "sourceURL", "statusCode"]))]
 pub(super) struct Metadata {
-    url: String,
+    pub url: String,
     #[serde(rename = "sourceURL")]
     pub source_url: String,
     #[serde(rename = "statusCode", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "u16", range(min = 100))]
-    status: Option<u16>,
+    pub status: Option<u16>,
     #[serde(flatten)]
     members: Map<String, Value>,
     /// As text, which keeps the order of their fields.
@@ -132,7 +140,7 @@ pub(super) fn warning<'a>(texts: impl Iterator<Item = &'a str>) -> Option<String
 /// These functions need the stack of the extraction pool.
 impl Document {
     pub(super) fn of_page(mut page: SinglePage, formats: &Formats) -> Self {
-        let mut document = Self::default();
+        let mut document = Self { fetched_ms: dolomedes_options::clock::wall_ms(), ..Self::default() };
         let Outline { title, lang, links } = page.outline(formats.links);
         document.links = formats.links.then_some(links);
         let metadata = document.convert(&mut page, formats, true);
@@ -149,7 +157,7 @@ impl Document {
     }
 
     pub(super) fn of_record(record: Record, formats: &Formats) -> Self {
-        let mut document = Self::default();
+        let mut document = Self { fetched_ms: record.time_ms(), ..Self::default() };
         let Ok(url) = Url::parse_as_written(&record.url) else {
             return Self { warning: Some("the record of this page is damaged".to_owned()), ..document };
         };
@@ -225,6 +233,10 @@ impl Document {
             page.input = whole;
         }
         json!(output.found.metadata)
+    }
+
+    pub(super) fn warn(&mut self, text: &str) {
+        self.warning = warning(self.warning.as_deref().into_iter().chain([text]));
     }
 
     fn set(&mut self, key: &str, value: impl Into<Value>) {

@@ -20,7 +20,7 @@ use super::{BODY_TIMEOUT, MAX_BODY_BYTES};
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub(super) struct Error {
-    status: StatusCode,
+    pub status: StatusCode,
     pub text: String,
     retry_after: Option<Duration>,
     /// Why the site has not responded, if that is the cause.

@@ -2,6 +2,7 @@
 //! gRPC services in process with the caller's token.
 
 mod browser;
+mod changes;
 mod crawls;
 mod document;
 mod error;
@@ -18,6 +19,7 @@ mod schemas;
 mod scrape;
 mod sites;
 mod team;
+mod tracking;
 mod version_one;
 mod watch;
 mod webhooks;

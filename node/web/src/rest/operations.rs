@@ -84,6 +84,7 @@ pub(super) fn all() -> Vec<Operation> {
         operation!(get "/v1/jobs/{name}/why" => jobs::why, "Explain why a URL was fetched or not", query::<jobs::Why>(), reply::<Map<String, Value>>),
         operation!(get "/v1/jobs/{name}/pages" => results::pages, "Stream the records", query::<results::Streaming>(), lines),
         operation!(get "/v1/jobs/{name}/items" => results::items, "Stream the items", query::<results::Streaming>(), lines),
+        operation!(get "/v1/jobs/{name}/changes" => super::changes::stream, "Stream the changes of the items", query::<super::changes::Wanted>(), lines),
         operation!(get "/v1/jobs/{name}/download" => results::download, "Download records or items", query::<results::Download>(), files),
         operation!(get "/v1/jobs/{name}/current" => results::current::download, "Download the current items or pages", query::<results::current::Wanted>(), files),
     ];

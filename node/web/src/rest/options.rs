@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use url::Url;
 
-use super::{document::Formats, error::Error};
+use super::{document::Formats, error::Error, tracking::Tracking};
 
 /// Clients send these unasked. They name the client, or allow a cache or a clean-up that a result may lack.
 const HINTS: [&str; 9] = [
@@ -135,12 +135,17 @@ impl PageOptions {
         formats.markdown = named.is_empty();
         formats.skips_tls = options.flag("skipTlsVerification")?;
         let mut screenshot = false;
+        let tracking_options = options.take::<Value>("changeTrackingOptions")?;
         for format in &named {
             match format.as_str().or(format["type"].as_str()).unwrap_or_default() {
                 "markdown" => formats.markdown = true,
                 "html" => formats.html = true,
                 "rawHtml" => formats.raw_html = true,
                 "links" => formats.links = true,
+                "changeTracking" | "change_tracking" => {
+                    formats.markdown = true;
+                    formats.tracking = Some(Tracking::parse(tracking_options.as_ref().unwrap_or(format))?);
+                }
                 "screenshot" | "screenshot@fullPage" => {
                     screenshot = true;
                     if !format["viewport"].is_null() || !format["quality"].is_null() {
@@ -150,7 +155,7 @@ impl PageOptions {
                 other => {
                     let name = redact::excerpt(other);
                     return Err(Error::bad(format!(
-                        "the format `{name}` is not supported; use markdown, html, rawHtml, links or screenshot"
+                        "the format `{name}` is not supported; use markdown, html, rawHtml, links, screenshot or changeTracking"
                     )));
                 }
             }

@@ -28,7 +28,7 @@ use super::{
     jobs::Described,
     schemas::{Completeness, LeftOut},
     scrape::compute,
-    watch,
+    tracking, watch,
 };
 
 /// How long a further page of an ended job waits for a node. Clients take its failure for the end of the results.
@@ -186,8 +186,9 @@ impl Call {
             if redirects.is_none() && (has_aliases || records.iter().any(|record| record.hops > 0)) {
                 redirects = Some(Arc::new(self.redirects(&job.name).await?));
             }
-            let (formats, redirects) = (formats.clone(), redirects.clone());
-            documents.extend(compute(move || convert(records, &formats, redirects.as_deref())).await?);
+            let (own, redirects) = (formats.clone(), redirects.clone());
+            let converted = compute(move || convert(records, &own, redirects.as_deref())).await?;
+            documents.extend(tracking::track_all(&self.api.node, formats, converted).await?);
             // Clients stop at an empty page.
             if !reply.has_more || bytes >= PAGE_BYTES && !documents.is_empty() {
                 reply.problems.extend(warnings.into_iter().map(str::to_owned));

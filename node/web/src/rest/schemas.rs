@@ -81,9 +81,11 @@ fn url() -> Value {
 }
 
 fn page_options() -> Value {
-    let format = one_of(&["markdown", "html", "rawHtml", "links", "screenshot"]);
+    let format = one_of(&["markdown", "html", "rawHtml", "links", "screenshot", "changeTracking"]);
+    let tracking =
+        json!({"type": one_of(&["changeTracking"]), "modes": list(one_of(&["git-diff"])), "tag": text()});
     json!({
-        "formats": list(json!({"anyOf": [format, request(json!({"type": format}), &["type"])]})),
+        "formats": list(json!({"anyOf": [format, request(json!({"type": format}), &["type"]), request(tracking, &["type"])]})),
         "onlyMainContent": flag(),
         "includeTags": list(text()),
         "excludeTags": list(text()),

@@ -22,6 +22,7 @@ use super::{
     document::{Document, STILL_CHECKS_TLS},
     error::{Body, Error},
     options::{Options, PageOptions},
+    tracking::track,
 };
 
 const DEFAULT_TIMEOUT_MS: u64 = 60_000;
@@ -72,7 +73,8 @@ pub(super) async fn scrape(call: Call, Body(body): Body) -> Result<Json<Scraped>
         let lines = page.items(&rules, &mut HashSet::new()).await.lines;
         items = Some(serde_json::Deserializer::from_slice(&lines).into_iter().flatten().collect());
     }
-    let mut data = compute(move || Document::of_page(page, &formats)).await?;
+    let (data, formats) = compute(move || (Document::of_page(page, &formats), formats)).await?;
+    let mut data = track(&call.api.node, &formats, data).await?;
     (data.metadata.source_url, data.metadata.items) = (source, items);
     Ok(Json(Scraped { success: true, data }))
 }

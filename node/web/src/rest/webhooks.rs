@@ -293,8 +293,9 @@ impl Sender {
                 let record = serde_json::from_slice::<Record>(&json)?;
                 if formats.show(&record) {
                     let detail = format!("{} {}", record.trace_id, record.fetched_at);
-                    let formats = formats.clone();
-                    let document = compute(move || Document::of_record(record, &formats)).await?;
+                    let own = formats.clone();
+                    let document = compute(move || Document::of_record(record, &own)).await?;
+                    let document = super::tracking::track(&self.server.node, &formats, document).await?;
                     self.send(&webhook.url, webhook.event(job, "page", &detail, &[document]).to_string())
                         .await?;
                     // The attempts are those of one event.

@@ -141,10 +141,10 @@ impl Api {
         });
 
         let mut stored = self.outbox(job).await?;
-        while !stored.outbox.pending.is_empty() && stored.outbox.not_before_ms <= wall_ms() {
+        while stored.outbox.is_due(&target, wall_ms()) {
             match &authorities {
-                Ok(_) => _ = stored.outbox.deliver(&target, wall_ms()).await,
-                Err(error) => stored.outbox.fail(&target, error, wall_ms()),
+                Ok(_) => _ = stored.outbox.deliver(&target).await,
+                Err(error) => _ = stored.outbox.fail(&target, error, wall_ms()),
             }
             if let Some(error) = &stored.outbox.error {
                 tracing::warn!(job, "{error}");

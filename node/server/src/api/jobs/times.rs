@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use dolomedes_netproto::wire::v1::{
     self, jobs_server::Jobs as _, rounds_server::Rounds as _, times_client::TimesClient, times_server::Times,
 };
-use dolomedes_options::clock::wall_ms;
 use dolomedes_raft::cluster::META;
 use tonic::{Request, Response, Status};
 
@@ -47,7 +46,7 @@ impl Actions for JobService {
         let outbox = self.0.outbox(name).await.map_err(unavailable)?.outbox;
         let is_new =
             self.0.stamp(name).await.map_err(unavailable)?.is_some_and(|stamp| stamp != outbox.stamp);
-        let is_due = is_new || (!outbox.pending.is_empty() && outbox.not_before_ms <= wall_ms());
+        let is_due = is_new || !outbox.pending.is_empty();
 
         let busy =
             |api: &Api, change: &dyn Fn(&mut BTreeSet<String>) -> bool| change(&mut api.notices.busy.lock());

@@ -59,9 +59,9 @@ impl Rows {
     }
 
     /// Adds a row to the `table` with this name.
-    pub fn push(&mut self, table: &'static str, cells: Vec<(&str, Value)>) -> anyhow::Result<()> {
+    pub fn push(&mut self, table: &str, cells: Vec<(&str, Value)>) -> anyhow::Result<()> {
         self.count += 1;
-        write!(self.file, r#"{{"rule":"{table}","data":"#)?;
+        write!(self.file, r#"{{"rule":{},"data":"#, Value::from(table))?;
         serde_json::Serializer::new(&mut self.file).collect_map(cells)?;
         Ok(self.file.write_all(b"}\n")?)
     }

@@ -11,17 +11,12 @@ const MAX_ROWS = 50;
 /** Leads to the records of a page from all rounds. */
 export const historyLink = (name, kind, { url }) => h("a.clip", { href: jobLink(name, kind, { q: url }), title: url }, url);
 
-function changedFields(record, before) {
-  if (record.changed_fields || !before) return record.changed_fields ?? [];
-  const names = Object.keys({ ...before.data, ...record.data });
-  return names.filter((name) => JSON.stringify(before.data[name]) !== JSON.stringify(record.data[name]));
-}
-
 /** The changed fields with their old and new values, above the other fields, which tell the reader which item it is. */
-function itemValues({ record, before }) {
-  const changed = record.change === "changed" ? changedFields(record, before) : [];
+function itemValues({ record }) {
+  const changed = Object.keys(record.fields);
+  const before = { data: Object.fromEntries(changed.map((name) => [name, record.fields[name].old])) };
   const difference = (name) =>
-    h("div.wrap", `${name}: `, before && [h("del", fieldText(before, name)), " → "], h("strong", fieldText(record, name)));
+    h("div.wrap", `${name}: `, h("del", fieldText(before, name)), " → ", h("strong", fieldText(record, name)));
   const others = Object.keys(record.data).filter((name) => !changed.includes(name));
   const context = others.map((name) => `${name}: ${fieldText(record, name)}`).join(" · ");
   return [changed.map(difference), clipped(context, changed.length > 0 ? "sub" : "")];

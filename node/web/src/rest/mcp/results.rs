@@ -6,7 +6,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::brief::{PAGE_BYTES, brief_item, brief_page, fit};
-use crate::rest::{Call, error::Error};
+use crate::rest::{
+    Call,
+    changes::{Changes, Wanted},
+    error::Error,
+};
 
 /// The batches of results that one search reads without a match.
 const MAX_BATCHES: usize = 200;
@@ -37,6 +41,50 @@ pub(super) struct Results {
     /// The `cursor` of the last result.
     #[serde(default)]
     cursor: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Changed {
+    job: String,
+    /// The `cursor` of the last result. It also gives what later rounds change.
+    #[serde(default)]
+    cursor: String,
+    /// From this time on, such as 2027-01-05 or 7d. The default is the last round.
+    since: Option<String>,
+    /// The whole history of the item with this id, or of the items of the page at this URL.
+    #[serde(default)]
+    item: String,
+    /// Only the items of this host.
+    #[serde(default)]
+    site: String,
+    /// Leave out the changed items in which this field has stayed the same.
+    #[serde(default)]
+    field: String,
+}
+
+pub(super) async fn changes(
+    call: Call,
+    Changed { job, mut cursor, since, item, site, field }: Changed,
+) -> Result<Value, Error> {
+    let last_round = cursor.is_empty() && since.is_none() && item.is_empty();
+    let wanted = Wanted { cursor: cursor.clone(), last_round, since, item, site, field, ..Wanted::default() };
+    let mut changes = Changes::new(call, job, wanted)?;
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    while let Some(line) = changes.next().await? {
+        let mut row: Value = serde_json::from_slice(&line.json).map_err(Error::bad)?;
+        let is_shown = |key: &str| !["diff", "site", "fetched_at", "previous_fetched_at"].contains(&key);
+        row.as_object_mut().into_iter().for_each(|members| members.retain(|key, _| is_shown(key)));
+        fit(&mut row);
+        bytes += row.to_string().len();
+        if bytes > PAGE_BYTES && !rows.is_empty() {
+            return Ok(json!({"changes": rows, "cursor": cursor, "has_more": true}));
+        }
+        rows.push(row);
+        cursor = line.cursor;
+    }
+    Ok(json!({"changes": rows, "cursor": changes.cursor(), "has_more": false}))
 }
 
 /// Gives only the lines that have all `words`.

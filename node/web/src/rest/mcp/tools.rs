@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{
     brief::{brief, fit, page_of_list, page_of_text, shorten},
-    results::{Results, Search, results, search},
+    results::{Changed, Results, Search, changes, results, search},
     trial::{self, Try},
 };
 use crate::rest::{
@@ -167,6 +167,11 @@ pub(super) fn all() -> Vec<Tool> {
             true,
             "Finds words in a job's items or pages. An item that has changed is found once for each version, with its time.",
         ),
+        tool::<Changed>(
+            "job_changes",
+            true,
+            "Gives a job's new, changed and gone items in order, with their old and new values.",
+        ),
         tool::<Paged>("list_jobs", true, "Lists the jobs, with their states and counts."),
         tool::<Why>("why", true, "Explains why a job has fetched a URL, or has not."),
         tool::<Cancel>("cancel_job", false, "Stops a job for good, and keeps its results."),
@@ -208,6 +213,7 @@ pub(super) async fn run(call: Call, name: &str, arguments: Value) -> Result<Valu
         "job_status" => status(call, parse(arguments)?).await,
         "job_results" => results(call, parse(arguments)?, &[]).await,
         "search_results" => search(call, parse(arguments)?).await,
+        "job_changes" => changes(call, parse(arguments)?).await,
         "list_jobs" => {
             let Paged { offset } = parse(arguments)?;
             let reply = json!(jobs::list(call).await?.0);

@@ -9,6 +9,7 @@ mod connect;
 mod copy;
 mod digest;
 mod heal;
+mod history;
 mod proof;
 mod retention;
 mod rows;
@@ -102,6 +103,9 @@ impl Target for Server {
         for schema in schemas {
             session.check(schema.clone().current()).await?;
         }
+        if self.keeps_history {
+            history::prepare(&session).await?;
+        }
         Ok(())
     }
 
@@ -117,7 +121,12 @@ impl Target for Server {
     }
 
     async fn heal(&self, truth: &Truth<'_>, ca: &[u8]) -> anyhow::Result<Vec<Repairs>> {
-        heal::run(&Session::open(self, ca).await?, truth).await
+        let session = Session::open(self, ca).await?;
+        let repairs = heal::run(&session, truth).await?;
+        if self.keeps_history {
+            history::append(&session, truth).await?;
+        }
+        Ok(repairs)
     }
 
     async fn prune(

@@ -64,6 +64,8 @@ pub(super) struct Server {
     pub database: String,
     /// Starts every table name.
     pub prefix: String,
+    /// Whether the changes of the items get a table.
+    pub keeps_history: bool,
     /// For each host.
     pub timeout: Duration,
     pub liveness: Liveness,
@@ -179,6 +181,11 @@ impl Server {
             password,
             database,
             prefix: parameters.take("prefix").unwrap_or_default(),
+            keeps_history: parameters
+                .take("history")
+                .map_or(Ok(false), |it| it.parse())
+                .ok()
+                .context("`history` must be true or false")?,
             options: parameters.take("options"),
             application: parameters.take("application_name").unwrap_or_else(|| "dolomedes".to_owned()),
             password_file: parameters.take("passfile"),

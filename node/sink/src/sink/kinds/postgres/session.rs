@@ -48,9 +48,9 @@ pub(super) struct Past {
 }
 
 /// JSON that a database in any encoding can store.
-fn ascii_json(rejected: &Rejected) -> serde_json::Result<String> {
+pub(super) fn ascii_json(value: &impl serde::Serialize) -> serde_json::Result<String> {
     let mut text = String::new();
-    for unit in serde_json::to_string(rejected)?.encode_utf16() {
+    for unit in serde_json::to_string(value)?.encode_utf16() {
         match u8::try_from(unit).ok().filter(u8::is_ascii) {
             Some(byte) => text.push(byte.into()),
             None => text += &format!("\\u{unit:04x}"),

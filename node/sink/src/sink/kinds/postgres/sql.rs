@@ -104,6 +104,10 @@ pub(super) struct Names {
     pub offsets: String,
     /// The deleted items, so that a slower node does not bring them back.
     pub gone: String,
+    /// The changes of the items.
+    pub history: String,
+    /// The last publication of each job that those have.
+    pub published: String,
 }
 
 /// How the rows of one schema get into their table.
@@ -130,7 +134,14 @@ pub(super) struct Load {
 impl Names {
     pub(super) fn new(prefix: &str) -> Self {
         let own = |name: &str| quoted(&format!("{prefix}dolomedes_{name}"));
-        Self { prefix: prefix.to_owned(), offsets: own("offsets"), gone: own("gone") }
+        let history = quoted(&format!("{prefix}history"));
+        Self {
+            prefix: prefix.to_owned(),
+            offsets: own("offsets"),
+            gone: own("gone"),
+            history,
+            published: own("published"),
+        }
     }
 
     /// That of the pages, or of the items of a rule by its slug.

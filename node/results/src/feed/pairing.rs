@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use dolomedes_results::{Item, Lines, page_key, publication::site_of};
 use serde_json::Value;
 
-/// The places of a row's old and new line.
-type Version = (Option<u64>, Option<u64>);
+use super::compare::Delta;
+use crate::{Item, Lines, page_key, publication::site_of};
 
 /// What two lines may have in common, the strongest first.
 #[derive(Clone, Copy, PartialEq)]
@@ -23,7 +22,7 @@ const EVIDENCE: [Evidence; 4] =
 
 /// A row that is gone or new.
 struct Candidate {
-    /// Its position among the versions.
+    /// Its position among the deltas.
     at: usize,
     /// The hashes of its rule, of the version of the rules, and of each piece of [`EVIDENCE`].
     rule: u64,
@@ -64,13 +63,13 @@ fn unique(candidates: &[Candidate], nth: usize) -> HashMap<u64, Option<&Candidat
 }
 
 /// Joins each row that is gone with the new one that takes its place, if there is exactly one.
-pub(crate) fn pair(lines: &Lines, versions: &mut [Version]) -> anyhow::Result<()> {
-    if !versions.iter().any(|(old, _)| old.is_none()) || !versions.iter().any(|(_, new)| new.is_none()) {
+pub(super) fn pair(lines: &Lines, deltas: &mut [Delta]) -> anyhow::Result<()> {
+    if deltas.iter().all(|delta| delta.old.is_some()) || deltas.iter().all(|delta| delta.new.is_some()) {
         return Ok(());
     }
     let (mut gone, mut new) = (Vec::new(), Vec::new());
-    for (at, version) in versions.iter().enumerate() {
-        match *version {
+    for (at, delta) in deltas.iter().enumerate() {
+        match (delta.old, delta.new) {
             (Some(place), None) => gone.push(Candidate::read(lines, at, place)?),
             (None, Some(place)) => new.push(Candidate::read(lines, at, place)?),
             _ => {}
@@ -84,11 +83,11 @@ pub(crate) fn pair(lines: &Lines, versions: &mut [Version]) -> anyhow::Result<()
             let has_new_rules = old.rules_version != new.rules_version;
             let has_other_sku = old.evidence[0].zip(new.evidence[0]).is_some_and(|(old, new)| old != new);
             if has_new_rules || old.rule == new.rule && evidence != Evidence::Page && !has_other_sku {
-                versions[new.at].0 = versions[old.at].0.take();
+                deltas[new.at].old = deltas[old.at].old.take();
             }
         }
-        gone.retain(|old| versions[old.at].0.is_some());
-        new.retain(|new| versions[new.at].0.is_none());
+        gone.retain(|old| deltas[old.at].old.is_some());
+        new.retain(|new| deltas[new.at].old.is_none());
     }
     Ok(())
 }
