@@ -42,7 +42,7 @@ pub fn time(text: &str) -> Result<u64, String> {
     }
 
     let age = duration(text).map_err(|_| {
-        format!("`{text}` is not a time; use a date such as 2027-01-05, a time with its zone such as 2027-01-05T06:00:00Z, or an age such as 7d")
+        "expected a date such as 2027-01-05, a time with its zone such as 2027-01-05T06:00:00Z, or an age such as 7d"
     })?;
     Ok(crate::clock::wall_ms().saturating_sub(age))
 }

@@ -50,7 +50,7 @@ pub(crate) struct SiteCensus {
     /// Whether the user has removed it, and dropped its rows.
     pub is_dropped: bool,
     pub doubts: Doubts,
-    /// The pages that the seeds lead to, but that were not read, and the URL of one.
+    /// The pages that were not read, although the seeds lead to them or they have rows, and the URL of one.
     pub failed: (u64, String),
     pub tallies: Tallies,
 }

@@ -49,7 +49,7 @@ pub enum Refusal {
     #[error("the changes after this cursor are no longer kept; start again without it, and raise --keep")]
     Expired,
     /// The request reaches back too far.
-    #[error("the history begins with round {}, which was published at {}; ask for a later round or time", .0.round, rfc3339(.0.at_ms))]
+    #[error("the history begins with round {}, which was published at {}; ask for a later round or time, or for all that is kept", .0.round, rfc3339(.0.at_ms))]
     TooEarly(Step),
     /// There is no step.
     #[error("there is no history yet; it begins at the end of the next round with rules")]
@@ -205,10 +205,8 @@ impl Timeline {
         }
 
         // The rows of a trimmed first step were not new at its time.
-        let is_bounded = round.is_some() || request.since_ms.is_some() || end == 0;
-        if start == 0
-            && self.is_trimmed
-            && is_bounded
+        let is_bounded = round.is_some() || request.since_ms.is_some();
+        if (end == 0 || start == 0 && self.is_trimmed && is_bounded)
             && let Some(first) = self.steps.first()
         {
             return Err(Refusal::TooEarly(*first));

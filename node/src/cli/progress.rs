@@ -172,7 +172,7 @@ pub(super) fn counter(what: &str) -> impl FnMut(u64) {
     move |count| {
         if count % 64 == 0 && reported.elapsed() >= LINE {
             reported = Instant::now();
-            eprintln!("{count} {what}");
+            dolomedes_telemetry::notice!("{count} {what}");
         }
     }
 }

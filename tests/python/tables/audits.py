@@ -203,6 +203,16 @@ def test_a_notice_on_every_page_does_not_empty_a_small_shop(has_pages, again):
     equal((list(user.night(code=3)), user.tables()), (["ash"], user.truth()))
 
 
+def test_a_failing_page_that_has_lost_its_link_is_told_with_its_site():
+    market, oak, *_ = three_shops()
+    user = OnLaptop(market)
+    user.night()
+    before = user.truth()
+    del oak.prices["S3"]
+    oak.failing = lambda path: Response(status=500) if path == "/p/S3" else None
+    equal((user.night(code=3), user.tables()), ({"oak": "incomplete"}, before))
+
+
 def test_a_failed_listing_keeps_no_row_of_another_shop():
     market, oak, elm, _ = three_shops(has_pages=False)
     user = OnLaptop(market)

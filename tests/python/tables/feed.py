@@ -78,6 +78,11 @@ def test_the_history_has_every_published_change(kind):
     for table in rows, pyarrow.parquet.read_table(out / "all.parquet").to_pylist(), stored:
         equal(sorted((int(float(it["_round"])), it["_change"], it["name"], float(it["price"])) for it in table), sorted(brief(changes)))
 
+    user("changes", "--rule", "other", "-o", out / "none.csv")
+    equal(next(csv.reader((out / "none.csv").read_text("utf-8-sig").splitlines())), [name for name in rows[0] if name.startswith("_")])
+    for flags, warning in (["--site", "a.test"], "no site `a.test`"), (["--field", "prize"], "field `prize`"), (["--round", 9], "is 4"):
+        contains(user("changes", *flags).stderr, warning)
+
     database.sql("DROP TABLE history")
     user.night()
     equal(int(database.sql("SELECT count(*) FROM history")), len(changes))
@@ -104,6 +109,21 @@ def test_a_cursor_that_retention_has_passed_is_refused(kind):
     equal(reader.tables(user), user.truth())
     cursor_file.write_text("my notes")
     contains(user("changes", "--cursor-file", cursor_file, code=1).stderr, "holds no cursor")
+
+
+def test_a_history_goes_on_under_another_id_and_a_hold_is_told():
+    market, oak, _ = two_shops()
+    user = OnLaptop(market)
+    for key, oak.prices["S1"] in (["sku"], 1), (["name"], 2), (["sku", "name"], 3):
+        user.edit(key=key)
+        user.night()
+    ids = [it["id"] for it in user.changes("--all") if it["data"]["name"] == "oak S1"]
+    for item in ids:
+        equal([(it["id"], it["data"]["price"]) for it in json_lines(user("history", item, "--json").stdout)], list(zip(ids, [1, 2, 3], strict=True)))
+
+    oak.classes["price"] = "amount"
+    user.night(code=3)
+    contains(user("changes").stderr, "no change", "1 site", "held back")
 
 
 def test_a_cursor_from_before_fresh_is_refused():

@@ -101,7 +101,11 @@ pub struct Census {
 impl Census {
     /// `has_rows`: the job has a row for some item.
     pub fn new(pass: &Pass<'_>, has_rows: bool, has_ended: bool) -> Self {
+        // A list that grows would leave as much memory again with the allocator.
+        let rows = pass.publication.sites.values().fold(0, |sum: u64, site| sum.saturating_add(site.rows));
+        let expected = rows.min(MAX_ENTRIES as u64) as usize * usize::from(has_rows);
         Self {
+            sightings: Vec::with_capacity(expected + expected / 8),
             keeps_pages: has_rows,
             has_ended,
             loss_round: pass.loss_round.unwrap_or(0),
@@ -189,9 +193,13 @@ impl Census {
         if is_reached {
             own.doubts.is_outdated |= latest.rules_version != rules.id;
             own.doubts.is_open |= latest.is_open;
-            if page.state == State::Unread(Obstacle::Failure) {
-                count_example(&mut own.failed, 1, &latest.url);
-            }
+        }
+        // A page that nothing links to keeps its rows while it fails.
+        let keeps_rows = root.is_some()
+            && !page.is_dead
+            && stock.earlier.iter().flat_map(|it| &it.rules).any(|rule| rule.items > 0);
+        if page.state == State::Unread(Obstacle::Failure) && (is_reached || keeps_rows) {
+            count_example(&mut own.failed, 1, &latest.url);
         }
         page.is_listing = latest.listing.is_some();
         let has_entries =

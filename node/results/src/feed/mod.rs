@@ -4,12 +4,10 @@
 mod compare;
 mod difference;
 mod pairing;
+mod subject;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-
-use anyhow::ensure;
 use dolomedes_netproto::wire::v1::ReadChangesRequest;
 
 use self::compare::{Deltas, Stages};
@@ -21,9 +19,6 @@ use crate::{
     stored::Item,
     timeline::{Cursor, Position, Span, rfc3339},
 };
-
-/// The items of one page whose history is read.
-const MAX_IDS: usize = 10_000;
 
 /// A pass over some changes.
 pub struct Feed {
@@ -46,7 +41,8 @@ impl Feed {
         wanted.site = site_named(&wanted.site);
         let mut deltas = None;
         if !span.steps.is_empty() {
-            let only = if wanted.item.is_empty() { None } else { Some(lines_of(log, &wanted.item)?) };
+            let only =
+                if wanted.item.is_empty() { None } else { Some(subject::lines_of(log, &wanted.item)?) };
             let mut count = 0;
             let mut of_line = |place, item: &Item<'_>, time_ms| {
                 count += 1;
@@ -110,31 +106,6 @@ fn is_wanted(wanted: &ReadChangesRequest, Entry { difference, site, .. }: &Entry
     (wanted.site.is_empty() || wanted.site == *site)
         && (wanted.rule.is_empty() || difference.rule.as_ref() == Some(&wanted.rule))
         && (wanted.field.is_empty() || has_field)
-}
-
-/// The places of the lines of the item with this id, or of all items that the page at this URL has had.
-fn lines_of(log: &ItemLog, wanted: &str) -> anyhow::Result<Vec<u64>> {
-    let is_url = wanted.contains("://");
-    let mut places = Vec::new();
-    let mut ids = BTreeSet::new();
-    log.lines.search(serde_json::to_string(wanted)?.as_bytes(), |place, line| {
-        let Ok(item) = Item::parse(line) else { return };
-        if !is_url && item.id == wanted {
-            places.push(place);
-        } else if is_url && item.url == wanted && ids.len() <= MAX_IDS {
-            ids.insert(item.id.into_owned());
-        }
-    })?;
-    ensure!(ids.len() <= MAX_IDS, "that page has had over {MAX_IDS} items; name one by its id");
-
-    // These items may have been on other pages too.
-    if !ids.is_empty() {
-        let mut reader = log.lines.from(0);
-        while let Some(line) = reader.next_line()? {
-            places.extend(ids.contains(&*line.item()?.id).then_some(line.place));
-        }
-    }
-    Ok(places)
 }
 
 type Visit<'v> = &'v mut dyn FnMut(Difference) -> anyhow::Result<()>;

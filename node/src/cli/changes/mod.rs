@@ -9,6 +9,8 @@ use anyhow::Context as _;
 use dolomedes_netproto::wire::{Client, v1::ReadChangesRequest};
 use dolomedes_options::units;
 use dolomedes_report::changes::Round;
+use dolomedes_results::{publication::Publication, timeline::Refusal};
+use dolomedes_telemetry::notice;
 
 use self::{
     output::{Format, Output},
@@ -129,20 +131,58 @@ impl Selection {
     fn read(&self, source: &Source<'_>, mut request: ReadChangesRequest) -> anyhow::Result<Exit> {
         let mut output =
             Output::new(&self.format, self.cursor_file.as_deref(), !request.last_round || self.follow)?;
-        let read = if self.follow {
-            follow(source, request, &mut output)
-        } else {
-            source.read(&mut request, &mut output).and_then(|()| output.finish(&request.cursor)).map(
-                |counts| {
-                    if request.cursor.is_empty() {
-                        eprintln!("{}", dolomedes_results::timeline::Refusal::Empty);
-                    } else {
-                        eprintln!("{counts}");
-                    }
-                },
-            )
-        };
+        if self.follow {
+            return unless_closed(follow(source, request, &mut output)).map(|()| Exit::Done);
+        }
+
+        let read = source
+            .read(&mut request, &mut output)
+            .and_then(|()| output.finish(&request.cursor))
+            .and_then(|counts| {
+                if request.cursor.is_empty() {
+                    notice!("{}", Refusal::Empty);
+                    return Ok(());
+                }
+                notice!("{counts}");
+                let publication = source.publication(&request.name)?.unwrap_or_default();
+                if counts.is_empty() {
+                    warn_of_typos(&publication, &request);
+                }
+                warn_of_holds(&publication);
+                Ok(())
+            });
         unless_closed(read).map(|()| Exit::Done)
+    }
+}
+
+/// These are no errors, because a later round may bring the name.
+fn warn_of_typos(publication: &Publication, request: &ReadChangesRequest) {
+    if !request.site.is_empty()
+        && let Err(error) = publication.find(&request.site)
+    {
+        notice!("warning: {error}");
+    }
+    let rules = || publication.sites.values().flat_map(|site| &site.counts);
+    if !request.rule.is_empty() && rules().all(|counts| counts.rule != request.rule) {
+        notice!("warning: no site has items of a rule `{}`", request.rule);
+    }
+    // The audit has not counted the fields of very few items.
+    let lacks_field =
+        rules().all(|it| !it.fields.is_empty() && it.fields.iter().all(|field| field.name != request.field));
+    if !request.field.is_empty() && lacks_field {
+        notice!("warning: no rule has a field `{}`", request.field);
+    }
+    if let Some(last) = publication.timeline.steps.last().filter(|last| request.round > Some(last.round)) {
+        notice!("warning: the last round that has been published is {}", last.round);
+    }
+}
+
+fn warn_of_holds(publication: &Publication) {
+    if let count @ 1.. = publication.sites.values().filter(|site| site.hold.is_some()).count() {
+        let sites = super::presets::counted(count, "site");
+        notice!(
+            "warning: the changes of {sites} are held back, because a round has failed its audit; `sites` says why"
+        );
     }
 }
 
@@ -162,7 +202,7 @@ fn follow(
             Err(error) if error.is::<Unavailable>() => {
                 if warning != error.to_string() {
                     warning = error.to_string();
-                    eprintln!("warning: {warning}; still trying");
+                    notice!("warning: {warning}; still trying");
                 }
             }
             Err(error) => return Err(error),
@@ -180,7 +220,7 @@ impl Subject {
         let mut request = ReadChangesRequest { name, item: self.item.clone(), field, ..Default::default() };
         let mut output = Output::new(&self.format, None, true)?;
         let read = source.read(&mut request, &mut output).and_then(|()| {
-            anyhow::ensure!(!request.cursor.is_empty(), dolomedes_results::timeline::Refusal::Empty);
+            anyhow::ensure!(!request.cursor.is_empty(), Refusal::Empty);
             anyhow::ensure!(
                 !output.counts.is_empty(),
                 "the history has no item with this id or URL{}; `items` lists them",
@@ -195,7 +235,7 @@ impl Subject {
 /// Only the last round of a crawl has the changes of its pages too.
 fn last_round(out: &std::path::Path, format: &Format) -> anyhow::Result<()> {
     let Some(round) = Round::last(out)? else {
-        eprintln!(
+        notice!(
             "there is nothing to compare yet; run the crawl again with --refresh, which starts its second round"
         );
         return Ok(());
@@ -210,15 +250,16 @@ fn last_round(out: &std::path::Path, format: &Format) -> anyhow::Result<()> {
     }
 
     let counts = output.finish("")?;
-    eprintln!("the round of {}: {counts}", round.began);
+    notice!("the round of {}: {counts}", round.began);
+    round.items.publication.iter().for_each(warn_of_holds);
     if round.failed > 0 {
-        eprintln!(
+        notice!(
             "warning: {} URLs failed in that round, so changes may be missing; `dolomedes report` lists them",
             round.failed
         );
     }
     if !round.has_content && counts.has_changed_pages() {
-        eprintln!("a crawl with --content text or markdown also shows what has changed on a page");
+        notice!("a crawl with --content text or markdown also shows what has changed on a page");
     }
     Ok(())
 }

@@ -18,6 +18,9 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::{presets::counted, table};
 
+const OWN_COLUMNS: [&str; 8] =
+    ["_published_at", "_round", "_change", "_id", "_previous_id", "_site", "_url", "_old"];
+
 #[derive(clap::Args)]
 pub(super) struct Format {
     /// Print one JSON object for each change
@@ -145,7 +148,8 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn finish(mut self, cursor: &str) -> anyhow::Result<Counts> {
-        if let Some((format, rows)) = self.table.take() {
+        if let Some((format, mut rows)) = self.table.take() {
+            rows.describe("history", &OWN_COLUMNS)?;
             let rows = rows.finish()?;
             table::write(
                 &Export { is_bare: true, ..Export::new(&rows, None) },
@@ -164,19 +168,22 @@ fn add_row(
     Entry { difference, site, round, published_at, .. }: &Entry,
 ) -> anyhow::Result<()> {
     let old = Map::from_iter(difference.fields.iter().map(|(name, field)| (name.clone(), field.old.clone())));
-    let mut cells = vec![
-        ("_published_at", json!(published_at)),
-        ("_round", json!(round)),
-        ("_change", json!(difference.change)),
-        ("_id", json!(difference.id)),
-        ("_previous_id", json!(difference.previous_id)),
-        ("_site", json!(site)),
-        ("_url", json!(difference.url)),
-        ("_old", json!((!old.is_empty()).then(|| Value::from(old).to_string()))),
+    let old = (!old.is_empty()).then(|| Value::from(old).to_string());
+    let Difference { change, id, previous_id, url, .. } = difference;
+    let own = [
+        json!(published_at),
+        json!(round),
+        json!(change),
+        json!(id),
+        json!(previous_id),
+        json!(site),
+        json!(url),
+        json!(old),
     ];
+    let mut cells = Vec::from_iter(OWN_COLUMNS.into_iter().zip(own));
 
     // A callback may give a field any name.
-    let is_taken = |name: &str| cells.iter().any(|(own, _)| *own == name);
+    let is_taken = |name: &str| OWN_COLUMNS.contains(&name);
     let names = Vec::from_iter(
         difference.data.keys().map(|name| if is_taken(name) { format!("field{name}") } else { name.clone() }),
     );

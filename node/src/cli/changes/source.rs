@@ -27,6 +27,16 @@ pub(super) enum Source<'a> {
 }
 
 impl Source<'_> {
+    /// `job` is only read for a job. Blocks.
+    pub(super) fn publication(&self, job: &str) -> anyhow::Result<Option<Publication>> {
+        match self {
+            Self::Crawl(out) => Publication::open(out),
+            Self::Job(client) => {
+                tokio::runtime::Handle::current().block_on(items::publication_of_job(client, job))
+            }
+        }
+    }
+
     /// Passes on what is published now, and moves the request's cursor behind each change. Blocks.
     pub(super) fn read(
         &self,

@@ -94,8 +94,10 @@ impl Export<'_> {
     /// The table of each rule. `with_former`: also of those whose items are all gone.
     pub(super) fn schemas(&self, with_former: bool) -> anyhow::Result<BTreeMap<String, Schema>> {
         let mut tables: BTreeMap<String, Vec<Seen>> = BTreeMap::new();
+        let is_described = self.is_bare && self.items.count() == 0;
         self.items.scan(|line, is_selected| {
-            if !is_selected {
+            // Among bare rows, one that is not selected only names the columns.
+            if !is_selected && !is_described {
                 if with_former {
                     tables.entry(serde_json::from_slice::<Row<'_>>(line.text)?.rule).or_default();
                 }

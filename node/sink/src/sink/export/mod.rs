@@ -66,6 +66,15 @@ impl Rows {
         Ok(self.file.write_all(b"}\n")?)
     }
 
+    /// Gives the table these columns if it has no rows. Call it after the last.
+    pub fn describe(&mut self, table: &str, columns: &[&str]) -> anyhow::Result<()> {
+        if self.count == 0 {
+            self.push(table, columns.iter().map(|name| (*name, Value::Null)).collect())?;
+            self.count = 0;
+        }
+        Ok(())
+    }
+
     /// Returns them for an [`Export`] that is bare.
     pub fn finish(self) -> anyhow::Result<CurrentItems> {
         let lines = Lines::of([("the rows".to_owned(), self.file.into_inner()?)])?;
