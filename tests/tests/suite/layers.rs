@@ -8,7 +8,7 @@ use regex::Regex;
 const CRAWL: &str = "seal politeness model frontier publication middleware config credentials seeds schedule status observe links \
     stages stages::s1_plan stages::s2_send stages::s3_judge stages::s4_render stages::s5_extract stages::s6_compare \
     stages::s7_commit reconcile crawl post";
-const RESULTS: &str = "fault record state stored publication lines log items retention";
+const RESULTS: &str = "fault record state stored timeline publication lines log items feed retention";
 const RECRAWL: &str = "contents pass stock reach walk listings tally sites baseline checks copy census absences item guard fate audit review";
 const SERVER: &str =
     "keys service rpc health jobs results supervisor timetable snapshot scaling startup observe api";

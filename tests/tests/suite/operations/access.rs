@@ -22,7 +22,7 @@ const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken Create
 const READ_ONLY: &str = "DescribeJob DescribeNodes Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListTimes ListShortfalls Why SearchNode \
-    ReadResults ReadNodeResults ReadGone ReadNodeGone GetPlacement ListCopies ListStored ReadPart";
+    ReadResults ReadNodeResults ReadGone ReadNodeGone ReadChanges GetPlacement ListCopies ListStored ReadPart";
 
 /// Calls `path` with an empty request.
 async fn call(address: &str, token: &Token, path: &str) -> Code {
