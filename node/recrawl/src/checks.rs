@@ -32,7 +32,9 @@ pub(crate) fn has_lost_rows(rule: &Profile, now: &Tally, had: u64, is_whole: boo
     // A short listing may well be empty, but only its own page can vouch for that, by its look.
     let has_listing = rule.has_each && now.pages > 0 && now.unlisted > 0;
     let has_emptied_pages = !has_listing && now.items + now.left_out == 0;
-    is_collapse(lost, had) && (is_collapse(lost, MIN_ITEMS) || has_emptied_pages && had >= MIN_EMPTIED)
+    // Of fewer rows, more than half may go by chance, but hardly three quarters.
+    let is_nearly_all = is_collapse(lost, MIN_ITEMS) && 4 * lost >= 3 * had;
+    is_collapse(lost, had) && (had >= MIN_ITEMS || is_nearly_all || has_emptied_pages && had >= MIN_EMPTIED)
 }
 
 /// Whether the prices have fallen as they do in a sale.
@@ -158,7 +160,7 @@ mod tests {
             (false, 10, 4, 6, true, true),
             (false, 9, 1, 8, true, true),
             (false, 7, 1, 6, true, true),
-            (false, 9, 4, 5, true, false),
+            (false, 9, 3, 6, true, false),
             (false, 6, 1, 5, true, false),
             (false, 3, 0, 3, true, true),
             (false, 2, 0, 2, true, false),

@@ -142,8 +142,9 @@ def test_a_follower_stays_through_rounds_and_failovers(kind, options):
     user.night()
     follower = user.follow("--all")
     for night in range(3):
-        for node in user.cluster.nodes[night : night + 1] if options else []:
-            node.restart()
+        # A node comes back at another port, so one has to stay where the follower knows it.
+        if options and night < 2:
+            user.cluster.nodes[night].restart()
         oak.prices["S1"] = 50 + night
         user.night()
         follower.wait_for("the change", lambda count=17 + night: follower.stdout.count("\n") >= count)

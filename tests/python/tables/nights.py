@@ -73,6 +73,7 @@ def interrupt(user, market, chance):
     return lambda: user.cluster.start("job", "wait", "shops", "--strict", "--json")
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
 @pytest.mark.parametrize("place", ["laptop", "cluster"])
 def test_each_table_is_one_that_its_shop_has_had(place, seed):

@@ -30,7 +30,7 @@ fn trim_timeline(config: &CrawlConfig) -> anyhow::Result<()> {
     let _lock = OutDir::lock(out)?;
     let Some(mut publication) = Publication::open(out)? else { return Ok(()) };
     let steps = publication.timeline.steps.len();
-    publication::trim(&mut publication, &config.run, wall_ms());
+    publication::trim(&mut publication, config.run.keep, config.run.every_ms.is_some(), wall_ms());
     if publication.timeline.steps.len() < steps {
         publication::files::store(out, &publication)?;
     }

@@ -294,7 +294,7 @@ impl Scanner<'_> {
         let now_ms = wall_ms();
         let is_due = pass.shards.iter().any(|status| status.next_due.is_some_and(|due| due <= now_ms));
         let mut next = audit.publish(pass, upto, now_ms, is_idle || has_ended && !is_due);
-        publication::trim(&mut next, &own.run, now_ms);
+        publication::trim(&mut next, own.run.keep, pass.is_scheduled(), now_ms);
         let Some(next) = publisher.store(next).await? else {
             // The queues are not reconciled, so another pass follows.
             return Ok(());
