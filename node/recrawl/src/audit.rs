@@ -226,6 +226,15 @@ impl<'a> Auditor<'a> {
             findings.extend(self.check_values(site, &counts, before.unwrap_or_default()));
         }
 
+        // A page that fails now would publish what it gave while the site was held.
+        if let Some(Site { hold: Some(hold), findings: earlier, .. }) = last
+            && findings.is_empty()
+            && !site.is_accepted
+            && site.failed_read_in >= Some(hold.round)
+        {
+            findings.extend(earlier.iter().map(|finding| (1, finding.clone())));
+        }
+
         let unknown = Site { mark: Some(u64::MAX), published_ms: pass.now_ms, ..Site::default() };
         let mut next = last.cloned().unwrap_or(unknown);
         if last.is_none() || next.round != pass.head.round {
@@ -249,8 +258,9 @@ impl<'a> Auditor<'a> {
             }));
             next.rows = next.counts.iter().map(|counts| counts.rows).sum();
         }
-        let since_ms = next.hold.as_ref().map_or(pass.now_ms, |hold| hold.since_ms);
-        next.hold = Some(Box::new(Hold { since_ms, counts, is_accepted: false }));
+        let (since_ms, round) =
+            next.hold.as_ref().map_or((pass.now_ms, pass.head.round), |hold| (hold.since_ms, hold.round));
+        next.hold = Some(Box::new(Hold { since_ms, round, counts, is_accepted: false }));
         (next, findings)
     }
 

@@ -13,8 +13,9 @@ const MIN_ITEMS: u64 = 10;
 pub(crate) const MIN_EMPTIED: u64 = 3;
 /// The lower bound that ten different values normally give.
 const MIN_DISTINCT: u32 = 7;
-/// No sale changes the prices of a site by this factor. A decimal separator that is misread does so by 100.
-const PRICE_FACTOR: f32 = 30.0;
+/// Neither a sale nor its end changes a typical price by more. A decimal separator that is misread does so by 100, give or take
+/// the changes of that night.
+const PLAUSIBLE: RangeInclusive<f32> = 1.0 / 30.0..=12.0;
 /// What a sale leaves of a typical price. The shipping cost, or the total of an empty cart, is usually far less.
 const SALE: RangeInclusive<f32> = 0.25..=0.95;
 
@@ -106,7 +107,7 @@ pub(crate) fn implausible_values(rule: &Profile, now: &RuleCounts, before: &Rule
         causes.push(format!("most prices are in {}, but were in {}", now.currency, before.currency));
     }
     if let Some((price, last)) = now.typical_price.zip(before.typical_price)
-        && (price > last * PRICE_FACTOR || last > price * PRICE_FACTOR)
+        && !PLAUSIBLE.contains(&(price / last))
     {
         causes.push(format!("a typical price is {price:.2}, but was {last:.2}"));
     }
@@ -217,6 +218,8 @@ mod tests {
             (offer(5.0, "EUR", 12), 0),
             (offer(50.0, "", 2), 0),
             (offer(5_000.0, "EUR", 12), 1),
+            (offer(1_200.0, "EUR", 12), 1),
+            (offer(500.0, "EUR", 12), 0),
             (offer(0.5, "EUR", 12), 1),
             (offer(550.0, "SEK", 12), 1),
             (offer(4.95, "EUR", 1), 1),

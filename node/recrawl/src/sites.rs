@@ -52,6 +52,8 @@ pub(crate) struct SiteCensus {
     pub doubts: Doubts,
     /// The pages that were not read, although the seeds lead to them or they have rows, and the URL of one.
     pub failed: (u64, String),
+    /// The latest round in which one of those was read.
+    pub failed_read_in: Option<u64>,
     pub tallies: Tallies,
 }
 

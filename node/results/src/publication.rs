@@ -129,6 +129,8 @@ pub struct Site {
 pub struct Hold {
     /// The first audit in a row that it has failed, in Unix milliseconds.
     pub since_ms: u64,
+    /// The round of that audit.
+    pub round: u64,
     /// Those of the round that is held.
     pub counts: Vec<RuleCounts>,
     /// Whether the user has said that these are right.

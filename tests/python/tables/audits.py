@@ -203,6 +203,19 @@ def test_a_notice_on_every_page_does_not_empty_a_small_shop(has_pages, again):
     equal((list(user.night(code=3)), user.tables()), (["ash"], user.truth()))
 
 
+def test_a_page_that_fails_does_not_publish_what_it_gave_during_a_hold():
+    market, oak, *_ = three_shops()
+    user = OnLaptop(market)
+    user.night()
+    oak.factor = 100
+    user.night(code=3)
+    oak.repair()
+    oak.failing = lambda path: Response(status=500) if path == "/p/S3" else None
+    equal((user.night(code=3), user.tables()), ({"oak": "held"}, user.truth()))
+    oak.repair()
+    equal((user.night(), user.tables()), ({}, user.truth()))
+
+
 def test_a_failing_page_that_has_lost_its_link_is_told_with_its_site():
     market, oak, *_ = three_shops()
     user = OnLaptop(market)

@@ -200,6 +200,7 @@ impl Census {
             && stock.earlier.iter().flat_map(|it| &it.rules).any(|rule| rule.items > 0);
         if page.state == State::Unread(Obstacle::Failure) && (is_reached || keeps_rows) {
             count_example(&mut own.failed, 1, &latest.url);
+            own.failed_read_in = own.failed_read_in.max(stock.earlier.as_ref().map(|earlier| earlier.round));
         }
         page.is_listing = latest.listing.is_some();
         let has_entries =
