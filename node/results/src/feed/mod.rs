@@ -71,9 +71,15 @@ impl Feed {
     pub fn next(&mut self, log: &ItemLog) -> anyhow::Result<Option<(Entry, Cursor)>> {
         let Some((step, position, entry)) = self.ahead.take() else { return Ok(None) };
         self.ahead = self.find_next(log)?;
-        // A cursor at the end of a step stays valid for longer.
-        let has_more = self.ahead.as_ref().is_some_and(|(next, ..)| *next == step);
-        Ok(Some((entry, log.timeline().cursor(step, has_more.then_some(position)))))
+        // The later a cursor is, the longer retention leaves it valid. So it goes past the steps that have no change.
+        let next = self.ahead.as_ref().map_or(self.span.steps.end, |(next, ..)| *next);
+        let timeline = log.timeline();
+        let cursor = if next == step {
+            timeline.cursor(step, Some(position))
+        } else {
+            timeline.cursor(next - 1, None)
+        };
+        Ok(Some((entry, cursor)))
     }
 
     fn find_next(&mut self, log: &ItemLog) -> anyhow::Result<Option<(usize, Position, Entry)>> {

@@ -134,6 +134,17 @@ fn a_reader_that_stops_anywhere_rebuilds_every_table() {
 }
 
 #[test]
+fn the_last_cursor_goes_past_quiet_rounds() {
+    let mut model = Model::default();
+    model.round(&mut fastrand::Rng::with_seed(1), 1);
+    model.publication.timeline.push(2, 2_000, 2_000, true);
+    let log = model.log();
+    let mut feed = open(&log, ReadChangesRequest::default());
+    let (_, last) = std::iter::from_fn(|| feed.next(&log).unwrap()).last().unwrap();
+    assert_eq!(last.to_string(), feed.end());
+}
+
+#[test]
 fn the_history_of_an_item_is_its_part_of_the_feed() {
     let mut random = fastrand::Rng::with_seed(1);
     let mut model = Model::default();
