@@ -1,8 +1,11 @@
 //! The share of the process's file descriptors that fetching may use, over all fetchers.
 //!
-//! Fetching gets 5/8 of the soft limit. The rest is reserved for storage, output files, peers and API clients.
+//! Fetching gets 5/8 of the soft limit, after what a node keeps for its clients. The rest is for storage, output files and peers.
 
-use std::sync::LazyLock;
+use std::sync::{
+    LazyLock,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use rustix::process::{Resource, getrlimit};
 
@@ -15,10 +18,17 @@ const MAX_RECENT: usize = 6144;
 /// A higher limit, or none, is treated as this one.
 const MAX_LIMIT: usize = 1 << 20;
 
+static RESERVED: AtomicUsize = AtomicUsize::new(0);
+
+/// Keeps so many descriptors out of the budget. Call it before the first fetcher is made.
+pub fn reserve_descriptors(count: usize) {
+    RESERVED.store(count, Ordering::Relaxed);
+}
+
 /// The budget of this process, fixed at first use.
 pub(super) static BUDGET: LazyLock<Budget> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
-    Budget::for_limit(limit.unwrap_or(MAX_LIMIT))
+    Budget::for_limit(limit.unwrap_or(MAX_LIMIT).saturating_sub(RESERVED.load(Ordering::Relaxed)))
 });
 
 /// Sockets by purpose. DNS has its own share, so a request that holds a pool slot can always resolve its host.

@@ -64,6 +64,7 @@ mod written;
 
 pub use address_limit::{AddressLimit, AddressLoad};
 pub use body::{Cut, Limits, MAX_CODINGS, decode_body};
+pub use budget::reserve_descriptors;
 pub use client_identity::{ClientIdentity, IdentityError};
 pub use config::{ConfigError, Deadlines, FetcherConfig, Http3Mode, HttpVersions, MinRate, TransportOptions};
 pub use decode::Coding;

@@ -18,6 +18,7 @@ pub(crate) mod path;
 pub(crate) mod pinned;
 mod rate;
 mod reconnect;
+mod reply;
 pub(crate) mod security;
 mod server;
 mod service;

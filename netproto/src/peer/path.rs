@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    NodeNumber, PeerStream, connection::LaneConnection, hello::ANY_NODE, socket, stall::StallGuard, tunnel,
+    NodeNumber, PeerStream, connection::LaneConnection, hello::ANY_NODE, stall::StallGuard, tunnel,
     wire::ProbeReply,
 };
 use crate::deadline::{self, RoundTrips};
@@ -211,7 +211,7 @@ impl Path {
         if self.is_loopback_only && !reached.ip().to_canonical().is_loopback() {
             return Err(io::Error::other(format!("{reached} is not on loopback and there is no TLS")));
         }
-        socket::tune(&tcp);
+        crate::admission::tune(&tcp);
         Ok(tcp)
     }
 

@@ -18,7 +18,7 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     runtime::Handle,
-    sync::{Notify, Semaphore},
+    sync::Notify,
     task::JoinSet,
 };
 use tokio_rustls::TlsAcceptor;
@@ -29,23 +29,24 @@ use tower::ServiceExt;
 use super::{
     PeerConnection, Security,
     bounds::{CONNECTION_WINDOW, HTTP2_FRAME, SERVER_PING_INTERVAL, SERVER_PING_TIMEOUT, STREAM_WINDOW},
+    reply::Reply,
     socket::Socket,
 };
+use crate::{
+    admission::{Caller, Listener, Pass, Seats},
+    wire::CALLING_NODE,
+};
 
-/// Concurrent connections from peers and clients. Further ones wait in the listen backlog.
-const MAX_CONNECTIONS: usize = 1024;
-
-/// Requests and streams at once on one connection.
+/// Requests and streams at once on a client's connection.
 const MAX_REQUESTS: u32 = 256;
+/// The same for another node, which passes on the watches and lock waits of all its clients.
+const MAX_PASSED_ON: u32 = 65_536;
 
 /// Timeout for the TLS handshake, and again for the first request, so that unused connections are closed.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Grace period for requests in flight at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
-
-/// Delay after a failed accept, for example when file descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long and how much to read after a failed handshake. Closing with unread bytes would reset the connection before
 /// the client sees the alert.
@@ -61,6 +62,22 @@ const WITHOUT_TLS: &str =
 
 /// The start of every path of the peer service.
 const PEER_PATHS: &str = "/dolomedes.peer.";
+
+/// The starts of the paths that only a client with a seat may call. The others are for operators too.
+const CLIENT_PATHS: [&str; 9] = [
+    "/dolomedes.v1.Queues/",
+    "/dolomedes.v1.Registry/",
+    "/dolomedes.v1.Locks/",
+    "/dolomedes.v1.Checkpoints/",
+    "/dolomedes.v1.Results/",
+    "/dolomedes.v1.GoneItems/",
+    "/dolomedes.v1.History/",
+    "/grpc.health.v1.Health/Watch",
+    "/grpc.reflection.",
+];
+
+/// The streams that a client can resume.
+const WATCH_PATHS: [&str; 2] = ["/dolomedes.v1.Registry/Watch", "/dolomedes.v1.Checkpoints/WatchCheckpoints"];
 
 /// Maximum size of a header list, in bytes.
 const MAX_HEADERS: u32 = 16 << 10;
@@ -103,20 +120,17 @@ async fn accept_all(
     }
     let services = Services { routes: routes.prepare(), clients };
     let stopping = CancellationToken::new();
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut listener = Listener::new(listener, Seats::of_process());
     let mut connections = JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            () = shutdown.cancelled() => break,
-            // Reaps finished connections.
-            Some(_) = connections.join_next() => continue,
-            accepted = accept(&listener, &room) => accepted,
-        };
-        let Some((tcp, permit)) = accepted else { continue };
-        let serving = serve_connection(tcp, services.clone(), security.clone(), stopping.clone());
+    while let Some((tcp, _, pass)) = shutdown.run_until_cancelled(listener.accept()).await {
+        while connections.try_join_next().is_some() {}
+        let serving =
+            serve_connection(tcp, pass.clone(), services.clone(), security.clone(), stopping.child_token());
         connections.spawn(async move {
-            let _permit = permit;
-            serving.await;
+            tokio::select! {
+                () = serving => {}
+                () = pass.revoked() => {}
+            }
         });
     }
     drop(listener);
@@ -152,29 +166,17 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executo
     }
 }
 
-async fn accept(
-    listener: &TcpListener,
-    room: &Arc<Semaphore>,
-) -> Option<(TcpStream, tokio::sync::OwnedSemaphorePermit)> {
-    let permit = Arc::clone(room).acquire_owned().await.ok()?;
-    match listener.accept().await {
-        Ok((tcp, _)) => Some((tcp, permit)),
-        Err(_) => {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            None
-        }
-    }
-}
-
+/// `stopping` belongs to this connection.
 async fn serve_connection(
     tcp: TcpStream,
+    pass: Arc<Pass>,
     services: Services,
     security: Security,
     stopping: CancellationToken,
 ) {
-    super::socket::tune(&tcp);
     let Security::Mutual(tls) = security else {
-        return serve_http2(Socket::new(tcp), services, PeerConnection::new(None), stopping).await;
+        let origin = Origin { pass, connection: PeerConnection::new(None), may_be_member: true };
+        return serve_http2(Socket::new(tcp), services, origin, stopping).await;
     };
     match tokio::time::timeout(HANDSHAKE_DEADLINE, speaks_tls(&tcp)).await {
         Ok(Ok(true)) => {}
@@ -191,10 +193,12 @@ async fn serve_connection(
             let certificates = stream.get_ref().1.peer_certificates();
             let shown = certificates.and_then(|chain| chain.first()).map(|first| first.clone().into_owned());
             let (has_certificate, draining) = (shown.is_some(), stopping.child_token());
+            let origin =
+                Origin { pass, connection: PeerConnection::new(shown), may_be_member: has_certificate };
             tokio::select! {
                 biased;
                 () = epoch.drain(&draining), if has_certificate => {}
-                () = serve_http2(stream, services, PeerConnection::new(shown), draining.clone()) => {}
+                () = serve_http2(stream, services, origin, draining.clone()) => {}
             }
         }
         Ok(Err((_, tcp))) => {
@@ -247,28 +251,66 @@ async fn linger(mut tcp: Socket) -> io::Result<()> {
     Ok(())
 }
 
-async fn serve_http2<S>(
-    stream: S,
-    services: Services,
+/// Where the requests of a connection come from.
+struct Origin {
+    pass: Arc<Pass>,
     connection: PeerConnection,
-    stopping: CancellationToken,
-) where
+    /// Whether it has a certificate of the cluster, or needs none.
+    may_be_member: bool,
+}
+
+impl Origin {
+    fn caller(&self, request: &hyper::Request<Incoming>) -> Caller {
+        let path = request.uri().path();
+        if self.may_be_member
+            && (path.starts_with(PEER_PATHS) || request.headers().contains_key(CALLING_NODE))
+        {
+            Caller::Member
+        } else if CLIENT_PATHS.iter().any(|start| path.starts_with(start)) {
+            Caller::Client
+        } else {
+            Caller::Operator
+        }
+    }
+}
+
+async fn serve_http2<S>(stream: S, services: Services, origin: Origin, stopping: CancellationToken)
+where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let Services { routes, clients } = services;
     let executor = Executor { clients, is_from_client: Arc::default() };
     let requested = Arc::new(Notify::new());
+    let max_requests = if origin.may_be_member { MAX_PASSED_ON } else { MAX_REQUESTS };
     let answer = service_fn({
+        let stopping = stopping.clone();
         let is_from_client = Arc::clone(&executor.is_from_client);
         let requested = Arc::clone(&requested);
         move |mut request: hyper::Request<Incoming>| {
             is_from_client.store(!request.uri().path().starts_with(PEER_PATHS), Ordering::Relaxed);
             requested.notify_one();
-            request.extensions_mut().insert(connection.clone());
-            routes.clone().oneshot(request)
+            let caller = origin.caller(&request);
+            let admitted = origin.pass.admit(caller).inspect_err(|_| stopping.cancel());
+            let is_resumable = caller == Caller::Client && WATCH_PATHS.contains(&request.uri().path());
+            request.extensions_mut().insert(origin.connection.clone());
+
+            let routes = routes.clone();
+            async move {
+                let (response, serving) = match admitted {
+                    Ok(serving) => (routes.oneshot(request).await?, Some(serving)),
+                    Err(full) => (tonic::Status::resource_exhausted(full.to_string()).into_http(), None),
+                };
+                Ok::<_, std::convert::Infallible>(
+                    response.map(|body| Reply::new(body, serving, is_resumable)),
+                )
+            }
         }
     });
-    let mut serving = Box::pin(http2(executor.clone()).serve_connection(TokioIo::new(stream), answer));
+    let mut serving = Box::pin(
+        http2(executor.clone())
+            .max_concurrent_streams(max_requests)
+            .serve_connection(TokioIo::new(stream), answer),
+    );
     tokio::select! {
         biased;
         _ = serving.as_mut() => return,

@@ -1,4 +1,4 @@
-//! Socket options, and a TCP socket that follows its task from one runtime to another.
+//! A TCP socket that follows its task from one runtime to another.
 
 use std::{
     io,
@@ -11,14 +11,6 @@ use tokio::{
     net::TcpStream,
     runtime::{self, Handle},
 };
-
-/// Makes small messages leave at once. The connection also works without these options.
-pub(super) fn tune(tcp: &TcpStream) {
-    let _ = tcp.set_nodelay(true);
-    // Data that waits in HTTP/2's queues can be overtaken by other calls, unlike data in the kernel's.
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(tcp).set_tcp_notsent_lowat(32 << 10);
-}
 
 /// A plain [`TcpStream`] gets its events from the runtime that accepted it, so each would wake a thread of both runtimes.
 pub(super) struct Socket {

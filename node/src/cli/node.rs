@@ -209,6 +209,9 @@ pub(super) fn run(args: NodeArgs) -> anyhow::Result<Exit> {
 async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for signals")?;
+    dolomedes_fetch::reserve_descriptors(
+        dolomedes_netproto::admission::Seats::of_process().occupancy().limit,
+    );
     // Mistakes in the flags are reported before the data directory is touched.
     Policy::new(&args.job_policy).map_err(Usage)?;
     let browsers = dolomedes_crawl::config::browsers(&args.browser).map_err(Usage)?;

@@ -1,9 +1,8 @@
-//! Accepts HTTP/1.1 connections, and bounds their number, memory and idle time.
+//! Accepts HTTP/1.1 connections under the node's [rules](dolomedes_netproto::admission), and bounds their memory and idle time.
 
 use std::{
-    collections::VecDeque,
     sync::{
-        Arc, Weak,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::Poll,
@@ -15,79 +14,81 @@ use axum::{
     body::{Body, HttpBody as _},
     extract::Request,
     middleware::{Next, from_fn},
-    response::Response,
+    response::{IntoResponse as _, Response},
 };
+use dolomedes_netproto::admission::{Caller, Listener, Pass, STALL_TIMEOUT, Seats};
 use futures_util::{StreamExt as _, stream};
-use http::{HeaderValue, header::CONNECTION};
+use http::{
+    HeaderValue, StatusCode,
+    header::{CONNECTION, RETRY_AFTER},
+};
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use serde_json::json;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
     sync::watch,
-    time::{sleep, timeout},
+    task::JoinSet,
+    time::timeout,
 };
+use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
-use tokio_util::task::AbortOnDropHandle;
 use tower::Layer as _;
 
 use super::{guard::Transport, owner};
 
-/// A further connection closes the oldest that has no API request in progress, so that idle clients cannot lock out a health check.
-const MAX_CONNECTIONS: usize = 256;
 /// For the TLS handshake, and for the head of each request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_HEAD_BYTES: usize = 32 << 10;
-/// Wait after a failed accept, which usually means that descriptors have run out.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The starts of the API's paths. All others are for operators.
+const CLIENT_PATHS: [&str; 3] = ["/v1/", "/v2/", "/mcp"];
 
-/// Lets a request mark its connection as in use.
-#[derive(Clone)]
-pub(super) struct Activity(Weak<()>);
+pub(super) async fn serve(socket: TcpListener, tls: Option<watch::Receiver<TlsAcceptor>>, router: Router) {
+    let router = router.layer((from_fn(admit), from_fn(announce_close)));
+    let local_listener = socket.local_addr().is_ok_and(|address| address.ip().is_loopback());
+    let mut listener = Listener::new(socket, Seats::of_process());
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, peer, pass) = listener.accept().await;
+        while connections.try_join_next().is_some() {}
+        let local_peer = peer.ip().to_canonical().is_loopback();
+        let is_owner = local_peer && stream.local_addr().is_ok_and(|local| owner::is_trusted(peer, local));
+        let transport =
+            Transport { tls: tls.is_some(), local_peer, is_owner, local_listener, allows_clear_text: false };
 
-/// Keeps the connection from being closed for another.
-pub(super) struct Busy(#[expect(dead_code, reason = "only its reference count is read")] Option<Arc<()>>);
-
-impl Activity {
-    pub(super) fn busy(&self) -> Busy {
-        Busy(self.0.upgrade())
+        let mut stream = TimeoutStream::new(stream);
+        stream.set_write_timeout(Some(STALL_TIMEOUT));
+        let stream = Box::pin(stream);
+        let (acceptor, router, origin) =
+            (tls.as_ref().map(|tls| tls.borrow().clone()), router.clone(), (transport, pass.clone()));
+        let serving = async move {
+            let Some(acceptor) = acceptor else { return respond(stream, origin, router).await };
+            if let Ok(Ok(stream)) = timeout(IDLE_TIMEOUT, acceptor.accept(stream)).await {
+                respond(stream, origin, router).await;
+            }
+        };
+        connections.spawn(async move {
+            tokio::select! {
+                () = serving => {}
+                () = pass.revoked() => {}
+            }
+        });
     }
 }
 
-pub(super) async fn serve(socket: TcpListener, tls: Option<watch::Receiver<TlsAcceptor>>, router: Router) {
-    let router = router.layer(from_fn(announce_close));
-    let local_listener = socket.local_addr().is_ok_and(|address| address.ip().is_loopback());
-    let mut connections: VecDeque<(AbortOnDropHandle<()>, Arc<()>)> = VecDeque::new();
-    loop {
-        let Ok((stream, peer)) = socket.accept().await else {
-            sleep(ACCEPT_BACKOFF).await;
-            continue;
-        };
-        connections.retain(|(connection, _)| !connection.is_finished());
-        if connections.len() >= MAX_CONNECTIONS {
-            let idle = connections.iter().rposition(|(_, users)| Arc::strong_count(users) == 1);
-            connections.remove(idle.unwrap_or(MAX_CONNECTIONS - 1));
+async fn admit(Extension(pass): Extension<Arc<Pass>>, request: Request, next: Next) -> Response {
+    let is_client = CLIENT_PATHS.iter().any(|start| request.uri().path().starts_with(start));
+    match pass.admit(if is_client { Caller::Client } else { Caller::Operator }) {
+        Ok(_serving) => next.run(request).await,
+        Err(full) => {
+            let body = axum::Json(json!({"success": false, "error": full.to_string()}));
+            (StatusCode::SERVICE_UNAVAILABLE, [(CONNECTION, "close"), (RETRY_AFTER, "1")], body)
+                .into_response()
         }
-        // Replies are written whole, and the last part of one must not wait for an acknowledgement.
-        let _ = stream.set_nodelay(true);
-        let users = Arc::new(());
-        let local_peer = peer.ip().to_canonical().is_loopback();
-        let is_owner = local_peer && stream.local_addr().is_ok_and(|local| owner::is_trusted(peer, local));
-        let transport = (
-            Transport { tls: tls.is_some(), local_peer, is_owner, local_listener, allows_clear_text: false },
-            Activity(Arc::downgrade(&users)),
-        );
-        let (acceptor, router) = (tls.as_ref().map(|tls| tls.borrow().clone()), router.clone());
-        let connection = tokio::spawn(async move {
-            let Some(acceptor) = acceptor else { return respond(stream, transport, router).await };
-            if let Ok(Ok(stream)) = timeout(IDLE_TIMEOUT, acceptor.accept(stream)).await {
-                respond(stream, transport, router).await;
-            }
-        });
-        connections.push_front((AbortOnDropHandle::new(connection), users));
     }
 }
 
@@ -112,10 +113,10 @@ async fn announce_close(request: Request, next: Next) -> Response {
 
 async fn respond(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    (transport, activity): (Transport, Activity),
+    (transport, pass): (Transport, Arc<Pass>),
     router: Router,
 ) {
-    let service = TowerToHyperService::new((Extension(transport), Extension(activity)).layer(router));
+    let service = TowerToHyperService::new((Extension(transport), Extension(pass)).layer(router));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)

@@ -109,7 +109,7 @@ impl RocksEngine {
         // RocksDB 11.8 uses one hint for the two skip lists that hold them.
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
-        Ok(Self {
+        let engine = Self {
             db,
             dir,
             bounds,
@@ -121,7 +121,9 @@ impl RocksEngine {
             work: Arc::default(),
             on_sync: OnceLock::new(),
             _lock: lock,
-        })
+        };
+        engine.merge_small_log_files()?;
+        Ok(engine)
     }
 
     /// Reads the database in `dir` as it is now, without locking or changing it.

@@ -124,3 +124,17 @@ fn simultaneous_batches_with_range_deletions_keep_their_rows() {
     engine.scan(Family::State, b"", &[WRITERS], &mut visit).unwrap();
     assert_eq!(rows, 3 * usize::from(WRITERS) * usize::from(BATCHES));
 }
+
+#[test]
+fn many_short_runs_leave_few_files() {
+    let dir = tempfile::tempdir().unwrap();
+    for run in 0..60 {
+        let engine = RocksEngine::open(dir.path(), small()).unwrap();
+        assert_eq!(count(&engine, Family::Log), run);
+        let mut entry = Batch::new();
+        entry.put(Family::Log, run.to_be_bytes(), []);
+        engine.write(entry, Durability::Buffered).unwrap();
+    }
+    let files = fs::read_dir(dir.path()).unwrap().count();
+    assert!(files < 30, "{files}");
+}

@@ -22,7 +22,7 @@ use crate::results::requeue;
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) struct ClusterService(pub Api);
+pub(super) struct ClusterService(pub Api, pub crate::health::Monitor);
 
 impl ClusterService {
     fn require_secure(&self) -> Result<(), Status> {
@@ -38,7 +38,7 @@ impl Cluster for ClusterService {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Answer<v1::StatusReply> {
         let node = self.0.node.clone();
         if request.get_ref().local {
-            return Ok(Response::new(local_status(&node)));
+            return Ok(Response::new(local_status(&node, &self.1.current())));
         }
         let here = |group: Group, _| async move {
             let nodes = read(&group, |state| state.nodes()).await?;
@@ -55,6 +55,7 @@ impl Cluster for ClusterService {
                 answered_by: node.number(),
                 cluster_version: version::of_cluster(nodes.iter().map(|info| &info.version))
                     .max(node.cluster_version()),
+                cannot_commit: false,
             })
         };
         self.0.rpc.serve(META, request, here, there!(ClusterClient.status)).await
@@ -213,7 +214,7 @@ pub(super) async fn group_states(node: &ClusterNode) -> Result<BTreeMap<u32, Gro
 }
 
 /// The cluster status from local state only.
-fn local_status(node: &ClusterNode) -> v1::StatusReply {
+fn local_status(node: &ClusterNode, health: &v1::HealthReply) -> v1::StatusReply {
     let (states, members) = (node.local_group_states(), node.members());
     let numbers = members.keys().copied().collect();
     let describe =
@@ -224,6 +225,7 @@ fn local_status(node: &ClusterNode) -> v1::StatusReply {
         groups: states.iter().map(|(number, state)| describe_group(*number, state, &numbers)).collect(),
         answered_by: node.number(),
         cluster_version: node.cluster_version(),
+        cannot_commit: !health.ready && !health.groups.is_empty(),
     }
 }
 

@@ -2,11 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dolomedes_netproto::wire::v1::{self, history_server::History};
+use dolomedes_netproto::{
+    admission::STALL_TIMEOUT,
+    wire::v1::{self, history_server::History},
+};
 use dolomedes_results::{ItemLog, feed::Feed, timeline::Refusal};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
     task::spawn_blocking,
+    time::{Instant, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -16,9 +20,9 @@ use crate::rpc::no_job;
 
 /// The calls that read lines at a time. Each takes up to 100 MB of memory, and a copy of the job's lines on disk.
 const MAX_READERS: usize = 4;
-const BATCH_BYTES: usize = 256 << 10;
-/// A client that takes no batch for this long loses its turn.
-const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+const BATCH_BYTES: usize = 64 << 10;
+/// A client that takes no batch for this long loses its turn, if another waits for one.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 type Sender = mpsc::Sender<Result<v1::ChangeBatch, Status>>;
 
@@ -26,6 +30,8 @@ type Sender = mpsc::Sender<Result<v1::ChangeBatch, Status>>;
 pub(super) struct HistoryService {
     api: Api,
     turns: Arc<Semaphore>,
+    /// Each call that waits for a turn holds a receiver, which counts it until it is served or cancelled.
+    waiting: watch::Sender<()>,
 }
 
 fn refused(refusal: Refusal) -> Status {
@@ -50,7 +56,7 @@ impl History for HistoryService {
         let span = timeline.select(&request).map_err(refused)?;
 
         // A follower mostly finds nothing new, and then costs no turn.
-        let (sender, stream) = mpsc::channel(2);
+        let (sender, stream) = mpsc::channel(1);
         if span.steps.is_empty() {
             let _ = sender.try_send(Ok(v1::ChangeBatch { lines: Vec::new(), end: Some(span.end) }));
         } else {
@@ -61,7 +67,7 @@ impl History for HistoryService {
                     () = sender.closed() => Ok(()),
                 };
                 if let Err(status) = sent {
-                    let _ = sender.send_timeout(Err(status), SEND_TIMEOUT).await;
+                    let _ = sender.send_timeout(Err(status), STALL_TIMEOUT).await;
                 }
             });
         }
@@ -71,11 +77,13 @@ impl History for HistoryService {
 
 impl HistoryService {
     pub(super) fn new(api: Api) -> Self {
-        Self { api, turns: Arc::new(Semaphore::new(MAX_READERS)) }
+        Self { api, turns: Arc::new(Semaphore::new(MAX_READERS)), waiting: watch::Sender::new(()) }
     }
 
     async fn send(&self, request: v1::ReadChangesRequest, sender: &Sender) -> Result<(), Status> {
+        let waiting = self.waiting.subscribe();
         let turn = self.turns.clone().acquire_owned().await.map_err(|error| unavailable(error.into()))?;
+        drop(waiting);
         let log = self.api.store.item_log(&request.name).await.map_err(unavailable)?;
         let span = log.timeline().select(&request).map_err(refused)?;
         let open =
@@ -86,8 +94,22 @@ impl HistoryService {
             let batch;
             (batch, reader) = compute(move || Ok((reader.batch()?, reader))).await?;
             let is_last = batch.end.is_some();
-            if sender.send_timeout(Ok(batch), SEND_TIMEOUT).await.is_err() || is_last {
+            if !self.deliver(batch, sender).await || is_last {
                 return Ok(());
+            }
+        }
+    }
+
+    /// Returns whether the client has taken the batch. Otherwise its stream ends without `end`, and it has to ask again.
+    async fn deliver(&self, batch: v1::ChangeBatch, sender: &Sender) -> bool {
+        let began = Instant::now();
+        loop {
+            match timeout(PATIENCE, sender.reserve()).await {
+                Ok(room) => return room.map(|room| room.send(Ok(batch))).is_ok(),
+                Err(_) if self.waiting.receiver_count() > 0 || began.elapsed() >= STALL_TIMEOUT => {
+                    return false;
+                }
+                Err(_) => {}
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dolomedes_crawl::crawl::Task;
+use dolomedes_netproto::admission::{Occupancy, Seats};
 use dolomedes_netproto::wire::v1::{
     self, problems_client::ProblemsClient, problems_server::Problems, queues_server::Queues as _,
 };
@@ -23,7 +24,9 @@ use tonic::{Request, Response};
 
 use super::{Answer, Api, queues::QueueService, there};
 use crate::{
-    health::problems::{COPIES, MAX_PROBLEMS, MEMBER, SHARD, SINK, SNAPSHOT, found_by, merge, skew},
+    health::problems::{
+        COPIES, MAX_PROBLEMS, MEMBER, SHARD, SINK, SNAPSHOT, found_by, merge, of_clients, skew,
+    },
     jobs::PREFIX,
     snapshot::Snapshotter,
 };
@@ -45,6 +48,7 @@ impl ProblemService {
         let sampled = service.clone();
         let sampler = Sampler::start(move |samples| {
             gauges(samples, &sampled.report());
+            client_gauges(samples, &Seats::of_process().occupancy());
             round_gauges(samples, &sampled.api.timetable);
         });
         Self { _gauges: Some(Arc::new(sampler)), ..service }
@@ -53,6 +57,7 @@ impl ProblemService {
     fn report(&self) -> v1::ProblemReport {
         let mut report = self.snapshots.schedule_report();
         report.problems.extend(self.stuck_members());
+        report.problems.extend(of_clients(self.api.node.number(), &Seats::of_process().occupancy()));
         report.problems.extend(crate::health::links::problems(&self.api.node));
         report.problems.extend(self.api.store.copying.problems());
         report.problems.extend(self.api.timetable.problems());
@@ -177,6 +182,17 @@ impl ProblemService {
         let letter = reply.into_inner().letters.pop()?;
         Some(format!("{}: {}", redact::url(&Task::decode(&letter.payload).ok()?.url), letter.reason))
     }
+}
+
+fn client_gauges(samples: &mut Samples, Occupancy { clients, limit, refused, .. }: &Occupancy) {
+    samples.gauge("crawler_client_connections", "Connections of clients, on all ports", &[], *clients as f64);
+    samples.gauge("crawler_client_connections_limit", "The most that this node holds", &[], *limit as f64);
+    samples.total(
+        "crawler_clients_refused",
+        "Requests that were refused because of that limit",
+        &[],
+        *refused as f64,
+    );
 }
 
 fn round_gauges(samples: &mut Samples, timetable: &crate::timetable::Timetable) {

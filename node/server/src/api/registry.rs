@@ -25,7 +25,7 @@ const MAX_KEYS: u32 = 1_000;
 /// Maximum number of versions per page. Each may take 64 KiB or more.
 const MAX_VERSIONS: u32 = 100;
 /// Number of buffered messages per watch. A full buffer pauses reading the feed.
-const WATCH_BUFFER: usize = 4;
+const WATCH_BUFFER: usize = 1;
 
 pub(super) struct RegistryService {
     pub(super) api: Api,
@@ -79,8 +79,13 @@ impl Registry for RegistryService {
                 next,
             }))
         };
-        self.api.rpc.serve(META, request, here, there!(RegistryClient.watch, WATCH_BUFFER)).await
+        self.api.rpc.serve(META, as_watch(request), here, there!(RegistryClient.watch, WATCH_BUFFER)).await
     }
+}
+
+fn as_watch<T>(mut request: Request<T>) -> Request<T> {
+    request.extensions_mut().insert(crate::rpc::Traffic::Watches);
+    request
 }
 
 /// Streams a watch until it fails or the client disconnects.
@@ -243,6 +248,6 @@ impl Checkpoints for CheckpointService {
             }))
         };
         let there = there!(CheckpointsClient.watch_checkpoints, WATCH_BUFFER);
-        self.api.rpc.serve(META, request, here, there).await
+        self.api.rpc.serve(META, as_watch(request), here, there).await
     }
 }

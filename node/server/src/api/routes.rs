@@ -58,7 +58,7 @@ impl Api {
             v1::certificates_server::CertificatesServer<_> = authority;
             v1::checkpoints_server::CheckpointsServer<_> = registry::CheckpointService { api: api(), feeds: feeds.clone() },
                 Read [GetCheckpoint CheckpointHistory WatchCheckpoints], Write [SetCheckpoint];
-            v1::cluster_server::ClusterServer<_> = cluster::ClusterService(api()),
+            v1::cluster_server::ClusterServer<_> = cluster::ClusterService(api(), monitor.clone()),
                 Read [Status], Produce [Status], Consume [Status], Coordinate [Status];
             v1::copies_server::CopiesServer<_> = self.store.copies(),
                 Read [ListCopies ListStored ReadPart];

@@ -15,6 +15,8 @@ pub const DISK_STALLED: &str = "disk stalled: writes to the data directory do no
 /// The summary of a node that is not ready yet.
 pub const STARTING: &str = "starting";
 const FAILURES: u32 = 2;
+/// A node needs a few rounds to notice that an election has ended.
+const REFUSALS: u32 = 5;
 /// The rounds that an ordinary join may take to add its voters.
 const JOIN_ROUNDS: u32 = 4;
 /// Nodes that a summary names. It has to fit a gRPC header.
@@ -34,6 +36,8 @@ pub(super) struct Probe {
     pub address: String,
     /// The groups as that node sees them; `None` if it did not answer.
     pub view: Option<Vec<v1::Group>>,
+    /// Whether it has said so.
+    pub cannot_commit: bool,
 }
 
 pub(super) struct Assessor {
@@ -50,6 +54,8 @@ pub(super) struct Assessor {
 struct Peer {
     answered: Instant,
     failures: u32,
+    /// Rounds in a row in which it could not commit, although this node could.
+    refusals: u32,
     /// Kept while the peer is down, so that a worker still knows the voters.
     view: Vec<v1::Group>,
 }
@@ -71,6 +77,8 @@ impl Assessor {
                 role: role(probe.node, &groups).to_owned(),
                 up: self.is_up(probe.node),
                 silent_ms: u64::try_from(silent.as_millis()).unwrap_or(u64::MAX),
+                cannot_commit: self.is_up(probe.node)
+                    && self.peers.get(&probe.node).is_some_and(|peer| peer.refusals >= REFUSALS),
             }
         };
         let nodes: Vec<_> = round.probes.iter().map(node).collect();
@@ -94,11 +102,14 @@ impl Assessor {
 
     fn record(&mut self, round: &Round) {
         self.peers.retain(|node, _| round.probes.iter().any(|probe| probe.node == *node));
+        let can_commit = round.reads.iter().all(|(_, served)| *served);
         for probe in &round.probes {
-            let answered = |view| Peer { answered: round.at, failures: 0, view };
-            let peer = self.peers.entry(probe.node).or_insert_with(|| answered(Vec::new()));
+            let answered = |view, refusals| Peer { answered: round.at, failures: 0, refusals, view };
+            let peer = self.peers.entry(probe.node).or_insert_with(|| answered(Vec::new(), 0));
+            let refusals =
+                if probe.cannot_commit && can_commit { peer.refusals.saturating_add(1) } else { 0 };
             match &probe.view {
-                Some(view) => *peer = answered(view.clone()),
+                Some(view) => *peer = answered(view.clone(), refusals),
                 None => peer.failures = peer.failures.saturating_add(1),
             }
         }
@@ -162,7 +173,14 @@ fn summary(nodes: &[v1::NodeHealth], groups: &[v1::GroupHealth], lack: Option<St
     } else if !unavailable.is_empty() {
         format!("no leader in group {}", unavailable.join(", "))
     } else if nodes.iter().all(|node| node.up) {
-        return match lack {
+        let stuck = nodes.iter().find(|node| node.cannot_commit);
+        let stuck = stuck.map(|node| {
+            format!(
+                "node {} ({}) is up but cannot commit; see its /readyz and its log",
+                node.id, node.address
+            )
+        });
+        return match stuck.or(lack) {
             Some(lack) => format!("{DEGRADED}: {lack}"),
             None => format!("healthy: {0} of {0} nodes up", nodes.len()),
         };
@@ -193,6 +211,7 @@ mod tests {
         let probe = |node| Probe {
             node,
             address: format!("n{node}:1"),
+            cannot_commit: false,
             view: (!down.contains(&node))
                 .then(|| vec![if node == 4 { v1::Group::default() } else { voter.clone() }]),
         };
@@ -234,6 +253,27 @@ mod tests {
         let health = assessor.assess(&copying);
         assert!(
             health.ready && health.summary.starts_with("degraded: group 0 has 1 of 3 voters"),
+            "{health:?}"
+        );
+        assert!(assessor.assess(&round(&[], true)).summary.starts_with("healthy"));
+    }
+
+    #[test]
+    fn a_member_that_keeps_failing_to_commit_is_degraded() {
+        let stuck = |served| {
+            let mut round = round(&[], served);
+            round.probes[2].cannot_commit = true;
+            round
+        };
+        let mut assessor = Assessor::new(4, 3);
+        // An election is no fault of that member.
+        (0..10).for_each(|_| _ = assessor.assess(&stuck(false)));
+        for _ in 1..REFUSALS {
+            assert!(assessor.assess(&stuck(true)).summary.starts_with("healthy"));
+        }
+        let health = assessor.assess(&stuck(true));
+        assert!(
+            health.nodes[2].cannot_commit && health.summary.starts_with("degraded: node 3 (n3:1) is up but"),
             "{health:?}"
         );
         assert!(assessor.assess(&round(&[], true)).summary.starts_with("healthy"));

@@ -1,7 +1,8 @@
 //! The health of a cluster as one node sees it. Each second the node asks every member for its local status and makes a
 //! linearizable read in every group, so the result needs no leader and is as good on a worker as on a voter. The read
 //! is skipped while a group stays idle and all members respond: its Raft heartbeats already show that it has a quorum. A member
-//! is not asked while its heartbeats show that it is up, and its status cannot have changed.
+//! is not asked while its heartbeats show that it is up, and its status cannot have changed. Both are done now and then all the
+//! same, because heartbeats do not show whether a member can reach its leaders.
 
 mod assess;
 pub(crate) mod links;
@@ -43,6 +44,8 @@ pub use self::{
 pub const QUORUM_LOST: &str = "dolomedes-quorum-lost";
 /// Time between two rounds of probes.
 pub const INTERVAL: Duration = Duration::from_secs(1);
+/// Every so many rounds, nothing is skipped.
+const FULL_ROUNDS: u32 = 30;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// For this long, its heartbeats show that a new member is up, while a tunnel to it is being found.
 const ROUTE_TIME: Duration = Duration::from_secs(15);
@@ -69,6 +72,7 @@ impl Monitor {
             views: BTreeMap::new(),
             first_seen: BTreeMap::new(),
             idle_digest: None,
+            rounds: 0,
             channels: BTreeMap::new(),
             stalls: BTreeMap::new(),
             confirmed: BTreeSet::new(),
@@ -127,10 +131,11 @@ struct Prober {
     node: Arc<ClusterNode>,
     /// The members that have not answered yet.
     first_seen: BTreeMap<u64, Instant>,
-    /// What each node answered in the last round.
+    /// What each node that can commit answered in the last round.
     views: BTreeMap<u64, Vec<v1::Group>>,
     /// See [`ClusterNode::idle_digest`]; from before that round.
     idle_digest: Option<u64>,
+    rounds: u32,
     /// By node and address. `None`: the address is invalid, or the node is a worker that is not asked.
     channels: BTreeMap<(u64, String), Option<Channel>>,
     stalls: BTreeMap<u32, StallDetector>,
@@ -141,19 +146,28 @@ struct Prober {
 impl Prober {
     async fn round(&mut self) -> Round {
         let digest = self.node.idle_digest();
+        self.rounds = (self.rounds + 1) % FULL_ROUNDS;
+        if self.rounds == 0 {
+            self.confirmed.clear();
+            self.views.clear();
+        }
         let is_idle = std::mem::replace(&mut self.idle_digest, digest) == digest && digest.is_some();
         let known = &self.known_views(is_idle);
         self.follow_membership(known);
         let (node, confirmed) = (&self.node, &self.confirmed);
         let groups = || std::iter::once(META).chain(node.queue_groups());
         let probes = join_all(self.channels.iter().map(|((id, address), channel)| async move {
+            let mut cannot_commit = false;
             let view = match channel {
                 _ if *id == node.number() => Some(own_view(node)),
                 _ if known.contains_key(id) => known.get(id).cloned(),
-                Some(channel) => remote_view(channel.clone(), node, *id).await,
+                Some(channel) => remote_status(channel.clone(), node, *id).await.map(|status| {
+                    cannot_commit = status.cannot_commit;
+                    status.groups
+                }),
                 None => None,
             };
-            Probe { node: *id, address: address.clone(), view }
+            Probe { node: *id, address: address.clone(), view, cannot_commit }
         }));
         let reads = join_all(groups().map(|group| async move {
             let is_fresh = is_idle || node.group(group).is_some_and(|group| group.fresh_index().is_some());
@@ -162,7 +176,8 @@ impl Prober {
             (group, served)
         }));
         let (mut probes, reads) = tokio::join!(probes, reads);
-        let answered = probes.iter().filter_map(|probe| Some((probe.node, probe.view.clone()?))).collect();
+        let sound = probes.iter().filter(|probe| !probe.cannot_commit);
+        let answered = sound.filter_map(|probe| Some((probe.node, probe.view.clone()?))).collect();
         for probe in &mut probes {
             let is_new =
                 self.first_seen.get(&probe.node).is_some_and(|at| at.elapsed() < node.extend(ROUTE_TIME));
@@ -239,11 +254,11 @@ fn own_view(node: &ClusterNode) -> Vec<v1::Group> {
     groups.collect()
 }
 
-async fn remote_view(channel: Channel, caller: &ClusterNode, callee: u64) -> Option<Vec<v1::Group>> {
+async fn remote_status(channel: Channel, caller: &ClusterNode, callee: u64) -> Option<v1::StatusReply> {
     let mut request = tonic::Request::new(v1::StatusRequest { local: true });
     request.metadata_mut().insert(CALLING_NODE, caller.number().into());
     let limit = deadline::extend(PROBE_TIMEOUT, caller.peers().round_trip(callee));
     let reply = timeout(limit, ClusterClient::new(channel).status(request)).await.ok()?.ok()?;
     // Without TLS, nothing else reveals that another node has taken the address.
-    Some(reply.into_inner()).filter(|reply| reply.answered_by == callee).map(|reply| reply.groups)
+    Some(reply.into_inner()).filter(|reply| reply.answered_by == callee)
 }

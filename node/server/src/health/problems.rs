@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use dolomedes_crawl::status::faults::Fault;
-use dolomedes_netproto::wire::v1;
+use dolomedes_netproto::{
+    admission::{MAX_CLIENTS, Occupancy},
+    wire::v1,
+};
 
 /// Records wait for a sink.
 pub const SINK: &str = "sink";
@@ -29,6 +32,8 @@ pub const ELECTIONS: &str = "elections";
 pub const DISK: &str = "disk";
 /// A node fails on hosts that work for another.
 pub const FETCH: &str = "fetch";
+/// A node refuses clients, because it has too many.
+pub const CLIENTS: &str = "clients";
 
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
@@ -52,7 +57,7 @@ pub(crate) fn merge(
         let Some(old) = problems
             .iter_mut()
             .find(same)
-            .filter(|_| ![MEMBER, UNREACHABLE, DISK, FETCH].contains(&new.kind.as_str()))
+            .filter(|_| ![MEMBER, UNREACHABLE, DISK, FETCH, CLIENTS].contains(&new.kind.as_str()))
         else {
             problems.push(new);
             continue;
@@ -92,6 +97,27 @@ pub(crate) fn of_faults(mut faults: Vec<Fault>) -> Vec<v1::Problem> {
     problems
 }
 
+/// The problem of a node that is full, or was in the last minute.
+pub(crate) fn of_clients(
+    node: u64,
+    Occupancy { clients, limit, since_refusal, .. }: &Occupancy,
+) -> Option<v1::Problem> {
+    if clients < limit && since_refusal.is_none_or(|time| time > Duration::from_secs(60)) {
+        return None;
+    }
+    let remedy = if *limit < MAX_CLIENTS {
+        "raise its limit on open files"
+    } else {
+        "spread the clients over more nodes"
+    };
+    Some(found_by(
+        node,
+        CLIENTS,
+        "",
+        format!("node {node} has reached its limit of {limit} client connections; {remedy}"),
+    ))
+}
+
 /// Takes how far each node's clock is ahead of some clock, in milliseconds.
 pub(crate) fn skew(offsets: &[(i64, u64)]) -> Option<v1::Problem> {
     /// Far more than the time that a report may take.
@@ -128,6 +154,7 @@ pub fn describe(problem: &v1::Problem) -> String {
         ELECTIONS => "elections repeat".to_owned(),
         DISK => "a disk is nearly full".to_owned(),
         FETCH => "a node fails where others succeed".to_owned(),
+        CLIENTS => "clients are refused".to_owned(),
         SCHEDULE => "behind schedule".to_owned(),
         other => other.to_owned(),
     };

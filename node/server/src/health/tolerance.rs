@@ -7,7 +7,7 @@ pub fn failures_tolerated(voters: impl Iterator<Item = u64>, nodes: &[v1::NodeHe
     let (mut all, mut up) = (0_usize, 0_usize);
     for voter in voters {
         all += 1;
-        up += usize::from(nodes.iter().any(|node| node.id == voter && node.up));
+        up += usize::from(nodes.iter().any(|node| node.id == voter && node.up && !node.cannot_commit));
     }
     up.checked_sub(all / 2 + 1)
 }

@@ -66,6 +66,8 @@ pub(crate) struct Forwarder {
 pub(crate) enum Traffic {
     Calls,
     Bulk,
+    /// A client that does not read uses up the flow-control window of their connection.
+    Watches,
 }
 
 /// Where a call for a group is executed.
@@ -79,7 +81,7 @@ impl Forwarder {
         Self { node, channels: Mutex::default(), security }
     }
 
-    /// Executes a call locally if this node leads `group`, or forwards it to the leader.
+    /// Executes a call locally if this node leads `group`, or forwards it to the leader. The request may have its [`Traffic`] as an extension.
     pub(crate) async fn serve<Q, T, L, P>(
         &self,
         group: u32,
@@ -91,10 +93,12 @@ impl Forwarder {
         L: Future<Output = Result<T, Status>>,
         P: Future<Output = Answer<T>>,
     {
-        let (leader, address, channel) = match self.route(group, request.metadata_mut()).boxed().await? {
-            Route::Here(own) => return here(own, request.into_inner()).await.map(Response::new),
-            Route::Leader { node, address, channel } => (node, address, channel),
-        };
+        let traffic = request.extensions().get().copied().unwrap_or(Traffic::Calls);
+        let (leader, address, channel) =
+            match self.route(group, request.metadata_mut(), traffic).boxed().await? {
+                Route::Here(own) => return here(own, request.into_inner()).await.map(Response::new),
+                Route::Leader { node, address, channel } => (node, address, channel),
+            };
 
         let mut answer =
             match select(pin!(there(channel, request)), self.replaced(group, leader).boxed()).await {
@@ -109,7 +113,7 @@ impl Forwarder {
     }
 
     /// The part of [`Self::serve`] that is compiled once for all calls.
-    async fn route(&self, group: u32, metadata: &mut MetadataMap) -> Result<Route, Status> {
+    async fn route(&self, group: u32, metadata: &mut MetadataMap, traffic: Traffic) -> Result<Route, Status> {
         let own = self.node.number();
         let node = tokio::time::timeout(self.node.extend(LEADER_TIMEOUT), self.node.known_leader(group))
             .await
@@ -127,7 +131,7 @@ impl Forwarder {
             return Err(Status::unavailable(text));
         };
         self.vouch(metadata);
-        Ok(Route::Leader { node, channel: self.channel(node, &address, Traffic::Calls)?, address })
+        Ok(Route::Leader { node, channel: self.channel(node, &address, traffic)?, address })
     }
 
     async fn replaced(&self, group: u32, leader: u64) -> Status {

@@ -119,7 +119,7 @@ impl Tail {
 }
 
 /// The approximate size of a change.
-fn size(change: &Change) -> usize {
+pub(super) fn size(change: &Change) -> usize {
     64 + match change {
         Change::Set { key, value, .. } => key.len() + value.len(),
         Change::Deleted { key, .. } => key.len(),

@@ -8,10 +8,12 @@ use dolomedes_raft::{
     machine::read::{Events, Feed},
 };
 
-use super::{Error, Feeds, deposed, group::read_replica, read};
+use super::{Error, Feeds, deposed, feed::size, group::read_replica, read};
 
 /// Maximum changes per watch message. With values of 64 KiB, they still fit into 4 MiB.
 const MAX_CHANGES: usize = 60;
+/// A message ends with the change that reaches this size, so that a client which does not read costs little memory.
+const MESSAGE_BYTES: usize = 64 << 10;
 /// A watch gets a progress notification after this many changes that do not match it.
 const PROGRESS_INTERVAL: u64 = 256;
 
@@ -20,6 +22,22 @@ pub(crate) struct Changes {
     pub events: Vec<Event>,
     /// The revision to resume from.
     pub next: Revision,
+}
+
+impl Changes {
+    /// Leaves the events beyond [`MESSAGE_BYTES`] to the next message. Returns whether there are any.
+    fn shorten(&mut self) -> bool {
+        let mut bytes = 0;
+        let is_beyond = |event: &Event| {
+            let before = bytes;
+            bytes += size(&event.change);
+            before >= MESSAGE_BYTES
+        };
+        let Some(first) = self.events.iter().position(is_beyond) else { return false };
+        self.next = self.events[first].revision;
+        self.events.truncate(first);
+        true
+    }
 }
 
 pub(crate) struct Watch {
@@ -51,7 +69,8 @@ impl Watch {
         let mut deposed = std::pin::pin!(deposed(&group));
         loop {
             newest.borrow_and_update();
-            let (changes, has_more) = self.read().await?;
+            let (mut changes, mut has_more) = self.read().await?;
+            has_more |= changes.shorten();
             self.from = changes.next;
 
             let is_due = self.told.is_none_or(|told| self.from >= told.saturating_add(PROGRESS_INTERVAL));

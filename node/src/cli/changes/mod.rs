@@ -208,7 +208,6 @@ fn follow(
             Err(error) => return Err(error),
         }
 
-        request.last_round &= request.cursor.is_empty();
         output.commit(&request.cursor)?;
         std::thread::sleep(POLL);
     }

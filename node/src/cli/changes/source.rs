@@ -87,6 +87,16 @@ async fn read_job(
     request: &mut ReadChangesRequest,
     output: &mut Output<'_>,
 ) -> anyhow::Result<()> {
+    while !read_stream(client, request, output).await? {}
+    Ok(())
+}
+
+/// Returns whether it has come to the end. A node ends the stream of a slow reader while others wait.
+async fn read_stream(
+    client: &Client,
+    request: &mut ReadChangesRequest,
+    output: &mut Output<'_>,
+) -> anyhow::Result<bool> {
     let mut stream = match client.read(|to| call!(to, HistoryClient.read_changes(request.clone()))).await {
         Ok(stream) => stream.into_inner(),
         Err(error @ ClientError::NoAnswer { .. }) => return Err(Unavailable(error.to_string()).into()),
@@ -96,7 +106,7 @@ async fn read_job(
     loop {
         let batch = match stream.message().await {
             Ok(Some(batch)) => batch,
-            Ok(None) => return Err(Unavailable("the node has not sent all changes".to_owned()).into()),
+            Ok(None) => return Ok(false),
             Err(status) if matches!(status.code(), Code::InvalidArgument | Code::FailedPrecondition) => {
                 anyhow::bail!("{}", status.message())
             }
@@ -104,11 +114,11 @@ async fn read_job(
         };
         for line in batch.lines {
             output.add(serde_json::from_slice(&line.json)?, &line.cursor)?;
-            request.cursor = line.cursor;
+            (request.cursor, request.last_round) = (line.cursor, false);
         }
         if let Some(end) = batch.end {
             request.cursor = end;
-            return Ok(());
+            return Ok(true);
         }
     }
 }

@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 pub(super) struct HealthArgs {
     #[command(flatten)]
     to: To,
-    /// Also exit with 1 if any node is down
+    /// Also exit with 1 if any node is down or cannot commit
     #[arg(long)]
     strict: bool,
     /// Also exit with 1 unless every group keeps its quorum if N more nodes fail
@@ -91,7 +91,9 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
             .join("\n")
     };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
-    let passed = health.ready && survives && (!args.strict || health.nodes.iter().all(|node| node.up));
+    let passed = health.ready
+        && survives
+        && (!args.strict || health.nodes.iter().all(|node| node.up && !node.cannot_commit));
     Ok(if passed { Exit::Done } else { Exit::Failed })
 }
 

@@ -84,10 +84,8 @@ impl Changes {
                 Some(stream) => stream,
                 None => ask!(call, HistoryClient.read_changes(self.request.clone())).await?,
             };
-            let batch = stream
-                .message()
-                .await?
-                .ok_or_else(|| Error::unavailable("the changes were read too slowly"))?;
+            // The node has given this turn to another reader.
+            let Some(batch) = stream.message().await? else { continue };
             (self.ready, self.end) = (batch.lines.into(), batch.end);
             self.stream = self.end.is_none().then_some(stream);
         }
@@ -165,6 +163,7 @@ pub(super) async fn stream(
     Name(name): Name,
     Query(wanted): Query<Wanted>,
 ) -> Result<Response, Error> {
+    call.become_transfer()?;
     let (follows, left) = (wanted.follow, wanted.limit.map_or(usize::MAX, usize::from));
     let mut lines = Lines { changes: Changes::new(call, name, wanted)?, follows, left, has_ended: false };
     // Before the status is sent, so that a wrong name or cursor gets its own.

@@ -12,6 +12,7 @@ mod map;
 mod mcp;
 mod operations;
 mod options;
+mod outgoing;
 mod progress;
 mod results;
 mod rules;
@@ -35,6 +36,7 @@ use axum::{
     routing::get,
 };
 use dolomedes_crawl::crawl::{Requester, Scraper};
+use dolomedes_netproto::admission::Seats;
 use dolomedes_netproto::wire::v1::{
     self, jobs_client::JobsClient, monitor_client::MonitorClient, results_client::ResultsClient,
 };
@@ -43,7 +45,11 @@ use dolomedes_raft::cluster::ClusterNode;
 use dolomedes_server::{api::Role, jobs::Policy};
 use futures_util::{StreamExt as _, future::BoxFuture};
 use http::{StatusCode, request::Parts};
-use tokio::{sync::Semaphore, time::Instant};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, service::Routes};
 
@@ -52,12 +58,15 @@ use self::{browser::Browser, error::Error};
 use super::{
     backend::Caller,
     guard::{self, Transport},
-    listener::Activity,
     routes::App,
 };
 
-/// Requests in progress; further ones get 429. It is below the listener's limit on connections.
+/// Requests in progress; further ones get 429.
 const MAX_REQUESTS: usize = 96;
+/// The same for streams and downloads, which do not count as requests.
+const MAX_TRANSFERS: usize = 1_024;
+/// The streams that read their next lines at a time, which takes each a few MB.
+const MAX_BATCHES: usize = 16;
 const MAX_BODY_BYTES: usize = 2 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -94,6 +103,9 @@ pub struct Api {
     scraper: Scraper,
     browser: Browser,
     requests: Arc<Semaphore>,
+    transfers: Arc<Semaphore>,
+    batches: Semaphore,
+    outgoing: outgoing::Outgoing,
     watchers: Arc<Semaphore>,
     /// Bounds their memory.
     downloads: Semaphore,
@@ -112,6 +124,9 @@ dolomedes_raft::thread_safe!(Api {
     scraper,
     browser,
     requests,
+    transfers,
+    batches,
+    outgoing,
     watchers,
     downloads,
     webhooks
@@ -143,6 +158,12 @@ impl Api {
         Ok(Self {
             webhooks,
             downloads: Semaphore::new(1),
+            // Each may need a temporary file.
+            transfers: Arc::new(Semaphore::new(
+                MAX_TRANSFERS.min(Seats::of_process().occupancy().limit.div_ceil(4)),
+            )),
+            batches: Semaphore::new(MAX_BATCHES),
+            outgoing: outgoing::Outgoing::new(),
             watchers: Arc::new(Semaphore::new(watch::MAX_WATCHERS)),
             node: server.node.clone(),
             clear_text_hosts: flags.allow_http.clone(),
@@ -168,7 +189,7 @@ struct Call {
     /// 1 for Firecrawl's routes under `/v1`, and otherwise 2.
     version: u8,
     /// Held until the last clone is gone, which for a stream is its end.
-    _slot: Arc<(tokio::sync::OwnedSemaphorePermit, Option<super::listener::Busy>)>,
+    slot: Arc<Mutex<OwnedSemaphorePermit>>,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Call {
@@ -180,6 +201,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Call {
 }
 
 impl Call {
+    /// Gives back the slot of a request, which a slow reader would keep from others.
+    fn become_transfer(&self) -> Result<(), Error> {
+        let slot = self.api.transfers.clone().try_acquire_owned();
+        *self.slot.lock() = slot
+            .map_err(|_| Error::busy("too many streams and downloads are open; try again", Duration::ZERO))?;
+        Ok(())
+    }
+
     /// See [`ask`].
     async fn repeat<'a, T>(
         &self,
@@ -287,16 +316,15 @@ pub(super) fn router(app: Arc<App>) -> Router<Arc<App>> {
 async fn admit(
     State(app): State<Arc<App>>,
     Extension(transport): Extension<Transport>,
-    Extension(activity): Extension<Activity>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, Error> {
     watch::take_token(request.headers_mut());
-    match begin(&app, transport, &activity, request.headers()).await {
+    match begin(&app, transport, request.headers()).await {
         Ok(mut call) => {
             call.version = if request.uri().path().starts_with("/v1/") { 1 } else { 2 };
             request.extensions_mut().insert(call.clone());
-            Ok(next.run(request).await)
+            call.api.outgoing.bound(next.run(request).await).await
         }
         Err(error) => {
             // An unread body would close the connection under a client that is about to try again.
@@ -309,12 +337,7 @@ async fn admit(
     }
 }
 
-async fn begin(
-    app: &App,
-    transport: Transport,
-    activity: &Activity,
-    headers: &http::HeaderMap,
-) -> Result<Call, Error> {
+async fn begin(app: &App, transport: Transport, headers: &http::HeaderMap) -> Result<Call, Error> {
     let deadline = Instant::now() + RETRY_TIME;
     while app.backend().is_err() && Instant::now() < deadline {
         tokio::time::sleep(RETRY_DELAY).await;
@@ -341,13 +364,8 @@ async fn begin(
     let is_https = transport.tls || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
     let host = headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("localhost");
     let origin = format!("{}://{host}", if is_https { "https" } else { "http" });
-    let call = Call {
-        api,
-        caller: backend.caller(headers),
-        origin,
-        version: 2,
-        _slot: Arc::new((permit, Some(activity.busy()))),
-    };
+    let call =
+        Call { api, caller: backend.caller(headers), origin, version: 2, slot: Arc::new(Mutex::new(permit)) };
     if backend.needs_token() {
         // Before a stranger's body is read.
         ask!(call, MonitorClient.health(v1::HealthRequest {})).await?;

@@ -157,6 +157,7 @@ impl Call {
         filter: &Filter,
         cursor: &mut String,
     ) -> Result<ReadResultsReply, Error> {
+        let _turn = self.api.batches.acquire().await;
         let mut reply = self.results(name, filter.kind.into(), cursor).await?;
         reply.lines.last().inspect(|line| cursor.clone_from(&line.cursor));
         if filter.is_empty() {
@@ -191,6 +192,7 @@ pub(super) async fn items(
 async fn stream(call: Call, name: String, kind: Kind, query: Streaming) -> Result<Response, Error> {
     let Streaming { q, error, rule, mut cursor, follow, limit } = query;
     let filter = Filter::new(kind, &q, error, rule)?;
+    call.become_transfer()?;
     call.check_rule(&name, &filter.rule).await?;
     // Before the status is sent, so that a wrong name or cursor gets its own.
     let first = call.read(&name, &filter, &mut cursor).await?;
@@ -240,6 +242,7 @@ pub(super) async fn download(
     Query(Download { q, error, rule, kind, format }): Query<Download>,
 ) -> Result<Response, Error> {
     let filter = Filter::new(kind, &q, error, rule)?;
+    call.become_transfer()?;
     call.check_rule(&name, &filter.rule).await?;
     let _turn = call.api.downloads.acquire().await;
     let (mut lines, mut bytes, mut cursor) = (Vec::new(), 0, String::new());

@@ -1,6 +1,6 @@
 //! The WebSocket on which Firecrawl's clients watch a crawl or batch.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use axum::{
     extract::{
@@ -9,6 +9,7 @@ use axum::{
     },
     response::Response,
 };
+use dolomedes_netproto::admission::STALL_TIMEOUT;
 use http::{HeaderMap, HeaderValue, header};
 use serde::Serialize;
 use serde_json::json;
@@ -18,8 +19,6 @@ use super::{Call, error::Error, progress::Stage};
 
 pub(super) const MAX_WATCHERS: usize = 128;
 const POLL: Duration = Duration::from_millis(500);
-/// A client that reads nothing for this long loses its place.
-const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Clients send only control frames.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
@@ -51,7 +50,7 @@ pub(super) async fn accept(
         Error::busy(format!("{MAX_WATCHERS} clients are watching; poll instead"), Duration::ZERO)
     })?;
     // It gives back the slot of a request, which it would hold for the whole crawl.
-    let call = Call { _slot: Arc::new((permit, None)), ..call };
+    *call.slot.lock() = permit;
     let protocol = upgrade.requested_protocols().next().cloned();
     if let Some(protocol) = protocol {
         upgrade.set_selected_protocol(protocol);
@@ -67,13 +66,13 @@ pub(super) async fn accept(
                 let _ = socket.send(Message::Close(None)).await;
                 while let Some(Ok(_)) = socket.recv().await {}
             };
-            let _ = timeout(SEND_TIMEOUT, close).await;
+            let _ = timeout(STALL_TIMEOUT, close).await;
         },
     ))
 }
 
 async fn send(socket: &mut WebSocket, message: &impl Serialize) -> anyhow::Result<()> {
-    Ok(timeout(SEND_TIMEOUT, socket.send(Message::text(serde_json::to_string(message)?))).await??)
+    Ok(socket.send(Message::text(serde_json::to_string(message)?)).await?)
 }
 
 async fn follow(call: &Call, id: &str, path: &str, socket: &mut WebSocket) -> anyhow::Result<()> {

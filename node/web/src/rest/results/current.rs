@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{Seek as _, Write as _},
+    sync::Arc,
 };
 
 use axum::{
@@ -12,16 +13,17 @@ use axum::{
 use dolomedes_netproto::wire::v1::{ReadResultsRequest, ResultKind, gone_items_client::GoneItemsClient};
 use dolomedes_results::{CurrentItems, ItemLog, Lines, record::UrlOutcome};
 use dolomedes_sink::sink::Export;
+use futures_util::StreamExt as _;
 use http::header;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::io::{AsyncWriteExt as _, BufWriter};
-use tokio_util::io::ReaderStream;
 
 use super::{Call, Error, Filter, Format, Kind};
 use crate::rest::{
     ask,
     error::{Name, Query},
+    outgoing::pieces_of,
 };
 
 /// The states of so many pages take about 200 MiB.
@@ -109,6 +111,7 @@ pub(in crate::rest) async fn download(
     if filter.kind == Kind::Pages && !matches!(format, Format::Jsonl) {
         return Err(Error::bad("the current pages come only in the format jsonl"));
     }
+    call.become_transfer()?;
     call.check_rule(&name, &filter.rule).await?;
     let versions =
         if filter.kind == Kind::Items { call.rules(call.job(&name).await?).await?.1 } else { Vec::new() };
@@ -117,6 +120,7 @@ pub(in crate::rest) async fn download(
     let lines = gather(&call, &name, filter.kind.into()).await?;
     let (table, media_type, extension) = format.describe();
     let attachment = format!("attachment; filename=\"{name}-current.{extension}\"");
+    let slot = call.slot.clone();
     let build = move || {
         let lines = Lines::of([(name.clone(), lines)])?;
         let mut file = tempfile::tempfile()?;
@@ -130,10 +134,15 @@ pub(in crate::rest) async fn download(
             Export { job: &name, ..Export::new(&items, versions.first()) }.write(table, &mut file)?;
         }
         file.rewind()?;
-        anyhow::Ok(file)
+        anyhow::Ok((file.metadata()?.len(), file))
     };
-    let file = tokio::task::spawn_blocking(build).await.map_err(Error::unavailable)??;
-    let body = Body::from_stream(ReaderStream::with_capacity(tokio::fs::File::from(file), 1 << 16));
-    Ok(([(header::CONTENT_TYPE, media_type), (header::CONTENT_DISPOSITION, &attachment)], body)
-        .into_response())
+    let (length, file) = tokio::task::spawn_blocking(build).await.map_err(Error::unavailable)??;
+    // The file counts as a transfer for as long as it is open.
+    let body = Body::from_stream(pieces_of(file).inspect(move |_| _ = Arc::strong_count(&slot)));
+    let head = [
+        (header::CONTENT_TYPE, media_type),
+        (header::CONTENT_DISPOSITION, &attachment),
+        (header::CONTENT_LENGTH, &length.to_string()),
+    ];
+    Ok((head, body).into_response())
 }
