@@ -251,17 +251,16 @@ impl Client {
         let mut backoff = Backoff::new(ELECTION_PAUSE * 2, MAX_PAUSE);
         let mut pause = PAUSE;
         let mut failures = Failures::default();
-        let all = members.all();
         let held = favourite.load(Ordering::Relaxed);
-        let first = held % all.len();
         let mut failed = false;
         // After `ABANDON_TIME` each is abandoned only once, because it may just be slow.
         let mut abandoned = Vec::new();
         loop {
+            let all = members.all();
             let electing = begun.elapsed() < ELECTION;
             // The reasons why members failed verification.
             let mut distrusted = Vec::new();
-            for at in members.order(first, all.len()) {
+            for at in members.order(held % all.len(), all.len()) {
                 let Member { address, connection, path, timed_out, .. } = &all[at];
                 let mut asked = CurrentMember {
                     favourite,
@@ -300,6 +299,10 @@ impl Client {
                     }
                     Some(Err(status)) if !is_broken(&status) => return Err(ClientError::Refused(status)),
                     Some(Err(status)) => {
+                        // A node that has no room for clients still names the other members.
+                        if status.code() == Code::ResourceExhausted {
+                            members.refresh_from(connection, true);
+                        }
                         let why = dial::not_connected(&status);
                         timed_out.store(matches!(why, Some(DialError::TimedOut(_))), Ordering::Relaxed);
                         if let Some(DialError::Distrusted(reason)) = why {

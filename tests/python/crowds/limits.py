@@ -35,6 +35,7 @@ def test_a_full_node_refuses_clients_and_has_room_for_members_and_operators():
     wait_for("the change", lambda: watchers.have_seen("news") == SEATS)
     for command in ["cluster", "status"], ["job", "list"]:
         run(*command, "--insecure", "--to", first.address)
+    run("registry", "set", f"{PREFIX}a", "elsewhere", "--insecure", "--to", first.address)
 
     watchers.close()
     wait_for("a free seat", lambda: first.call("GET", "/v1/jobs").status == 200)

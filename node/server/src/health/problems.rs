@@ -114,7 +114,9 @@ pub(crate) fn of_clients(
         node,
         CLIENTS,
         "",
-        format!("node {node} has reached its limit of {limit} client connections; {remedy}"),
+        format!(
+            "node {node} has reached its limit of {limit} client connections in the last minute; {remedy}"
+        ),
     ))
 }
 
