@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from complete.notices import article, front
-from kit import NOT_FOUND, Cluster, Response, Site, html, redirect, wait_for
+from complete.notices import article, front, prose
+from kit import NOT_FOUND, Cluster, Response, Site, html, links, redirect, wait_for
 from render.harness import LOCAL, json_lines, rule_file
 
 
@@ -59,6 +59,34 @@ def test_a_portal_that_robots_txt_has_shown_is_recognised_in_pages():
     web = Portal()
     web.cluster("job", "wait", "a", "--strict")
     assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 60
+
+
+@pytest.mark.parametrize("count", [2, 12])
+def test_a_node_that_joins_behind_a_portal_loses_no_page_of_the_hosts_that_it_takes_over(count):
+    cluster, is_resumed, lies = Cluster(2), False, []
+    late = cluster.nodes[1]
+
+    def answer(request):
+        if is_resumed and late.has_sent(request):
+            lies.append(request)
+            return redirect(f"http://portal.example/?to={request.path}")
+        if not request.path.startswith("/a/"):
+            return NOT_FOUND
+        # The sites have no end until the late node has come.
+        more = [] if lies else [f"/a/{int(request.path.removeprefix('/a/')) + 1}"]
+        return html(prose(request.path, 30) + links(*more), title=request.path)
+
+    cluster("cluster", "drain", late.id)
+    site = Site(default=answer)
+    seeds = [site.url("/a/0", host=f"site{number}.test") for number in range(count)]
+    cluster("job", "submit", "--name", "a", "--seed", *seeds, *LOCAL, "--delay", "500ms", "--rules", rule_file(TITLES))
+    wait_for("the sites", lambda: len(site.requests("/a/1")) >= count)
+    is_resumed = True
+    cluster("cluster", "drain", late.id, "--undo")
+    cluster("job", "wait", "a", "--strict")
+    requested = {it.url for it in site.log if it.path != "/robots.txt"}
+    assert lies
+    assert len(json_lines(cluster("job", "items", "a").stdout)) == len(requested)
 
 
 def test_one_sites_ban_is_not_tried_from_another_node():

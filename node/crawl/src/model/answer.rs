@@ -1,6 +1,6 @@
 //! A short stand-in for a response, which tells whether two URLs have given the same. A core.
 
-use dolomedes_document::{outline, scan::ContentType};
+use dolomedes_document::{outline, scan::ContentType, url::registrable_domain};
 use dolomedes_fetch::{Fetched, redirect};
 use memchr::{memchr, memchr_iter, memmem};
 use url::{Position, Url};
@@ -20,6 +20,9 @@ pub(crate) struct Answer {
     len: u64,
     #[prost(uint32, tag = "4")]
     status: u32,
+    /// Whether it redirects to another site, as a portal does.
+    #[prost(bool, tag = "5")]
+    pub leaves_site: bool,
 }
 
 impl Answer {
@@ -27,7 +30,8 @@ impl Answer {
     pub(crate) fn of(url: &Url, response: &Fetched) -> Option<Self> {
         let status = response.status.as_u16().into();
         if let Ok(Some(target)) = redirect::location(url, response.status, &response.headers) {
-            return Some(Self { hash: target_hash(url, &target), status, ..Self::default() });
+            let leaves_site = site_of(url) != site_of(&target);
+            return Some(Self { hash: target_hash(url, &target), status, leaves_site, ..Self::default() });
         }
         if matches!(status, 403 | 407 | 451 | 511) {
             return Some(Self { hash: status.into(), status, ..Self::default() });
@@ -58,6 +62,7 @@ impl Answer {
             title: title.unwrap_or(0) as u32,
             len: body.len() as u64,
             status: 200,
+            leaves_site: false,
         }
     }
 
@@ -74,6 +79,10 @@ impl Answer {
         let has_same_look = self.title == other.title && self.len.abs_diff(other.len) <= self.len / 20;
         self.hash == other.hash || self.is_page() && other.is_page() && has_same_look
     }
+}
+
+pub(crate) fn site_of(url: &Url) -> &str {
+    registrable_domain(url).or(url.host_str()).unwrap_or_default()
 }
 
 /// A gate takes the address of its source along, which does not count.

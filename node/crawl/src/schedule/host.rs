@@ -52,6 +52,8 @@ pub(crate) struct Host {
     /// For the queued URLs that are recrawled.
     pub(crate) revisits: BTreeMap<MessageId, Revisit>,
     pub(crate) in_flight: u32,
+    /// Whether robots.txt was requested under this lease.
+    pub(crate) has_own_robots: bool,
     /// The requests in flight whose patterns are on trial.
     pub(crate) on_trial: Vec<(MessageId, u32)>,
     /// The URLs in flight, the oldest first, each with the value of `ended` at its start.

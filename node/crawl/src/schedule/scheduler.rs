@@ -156,6 +156,8 @@ pub struct HostScheduler {
     /// Requests in a row without a response, over all hosts, and whether any has had one.
     silence: u32,
     has_response: bool,
+    /// Whether any page has answered with something else than a redirect to another site.
+    has_content: bool,
     filter: FilterWatch,
     conclusions: Vec<(Bytes, Conclusion)>,
 }
@@ -206,6 +208,7 @@ impl HostScheduler {
             alone_until: 0,
             silence: 0,
             has_response: false,
+            has_content: false,
             filter: FilterWatch::default(),
             conclusions: Vec::new(),
             limits,

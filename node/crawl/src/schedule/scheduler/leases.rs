@@ -149,6 +149,7 @@ impl HostScheduler {
         };
         let passes_on = self.passes_on(&grant.lease.key, &note.rejected_workers);
         let mut host = Host {
+            has_own_robots: false,
             on_trial: Vec::new(),
             started: Default::default(),
             ended: 0,

@@ -1,6 +1,5 @@
 //! Makes and answers [referrals](crate::schedule::doubts::referral).
 
-use dolomedes_document::url::registrable_domain;
 use dolomedes_raft::command::rounds::Fingerprint;
 use url::Url;
 use xxhash_rust::xxh3::xxh3_64;
@@ -8,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{HostId, HostScheduler, evidence::Ending};
 use crate::{
     model::{
-        answer::Answer,
+        answer::{Answer, site_of},
         evidence::{Evidence, Symptom},
     },
     politeness::FetchResult,
@@ -32,10 +31,6 @@ const ALONE_MS: u64 = 60_000;
 /// The hold of a host that is declined, so that it does not come back at once.
 const DECLINED_HOLD_MS: u64 = 200;
 
-fn site_of(url: &Url) -> &str {
-    registrable_domain(url).or(url.host_str()).unwrap_or_default()
-}
-
 impl HostScheduler {
     /// Enables referrals, for the node with this number.
     pub(crate) fn set_node(&mut self, node: u64) {
@@ -49,6 +44,7 @@ impl HostScheduler {
     pub(crate) fn handle_robots_answer(&mut self, id: HostId, answer: Option<Answer>) {
         if let Some(host) = self.hosts.get_mut(&id) {
             host.session.doubts.referrals.robots_answer = answer.map(|answer| answer.hash);
+            host.has_own_robots = true;
         }
     }
 
@@ -253,6 +249,22 @@ impl HostScheduler {
         if self.referred(id, Symptom::Handler) == Some(page) {
             self.refute(id);
         }
+
+        self.has_content |= !answer.leaves_site;
+        if self.is_untried(id) && self.refer(id, Symptom::Filtered, answer.hash, now) {
+            return true;
+        }
+        // A host's robots.txt may have been read before this node's network changed, or by another node.
+        let is_blanket = is_blanket || answer.leaves_site && self.may_refer(now);
         self.review_filter(id, url, answer, is_blanket, Some(evidence.page.into()), now)
+    }
+
+    /// Whether nothing shows that this node gets through to the host: all its pages have redirected to other sites, it has not
+    /// asked for the host's robots.txt itself, and it is not the second node to try.
+    fn is_untried(&self, id: HostId) -> bool {
+        let Some(host) = self.hosts.get(&id) else { return false };
+        let referrals = &host.session.doubts.referrals;
+        let is_first = referrals.open.is_none() && referrals.loser.is_none();
+        self.limits.robots && !self.has_content && !host.has_own_robots && is_first
     }
 }
