@@ -25,6 +25,14 @@ pub struct RejectionRules {
     pub probes: u32,
 }
 
+impl RejectionRules {
+    /// How long the URLs of a host that is given up fail without requests. If that ended before the next URL is leased, the
+    /// host would be probed for ever.
+    fn given_up_ms(&self) -> u64 {
+        self.cooldown_ms.max(2_000)
+    }
+}
+
 /// A change of the breaker's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transition {
@@ -88,7 +96,7 @@ impl RejectionBreaker {
 
     /// Whether the host's URLs fail without requests. A time that only another clock can have set does not count.
     pub(crate) fn is_given_up(&self, rules: &RejectionRules, now_ms: u64) -> bool {
-        (1..=rules.cooldown_ms).contains(&self.given_up_until_ms.saturating_sub(now_ms))
+        (1..=rules.given_up_ms()).contains(&self.given_up_until_ms.saturating_sub(now_ms))
     }
 
     /// Lets a host that was given up be probed again at once.
@@ -157,7 +165,7 @@ impl RejectionBreaker {
         if self.rejected_probes <= allowed {
             return Transition::Opened;
         }
-        self.given_up_until_ms = now_ms.saturating_add(rules.cooldown_ms);
+        self.given_up_until_ms = now_ms.saturating_add(rules.given_up_ms());
         Transition::GaveUp
     }
 
@@ -217,7 +225,7 @@ mod tests {
                 breaker.on_result(&rules, "http://a/", result, breaker.needs_probe(&rules), 1_000)
             });
             assert_eq!(transitions.collect::<Vec<_>>(), expected, "{statuses:?}");
-            let given_up = [0, 1_000, 1_100].map(|now| breaker.is_given_up(&rules, now));
+            let given_up = [0, 1_500, 3_000].map(|now| breaker.is_given_up(&rules, now));
             assert_eq!(given_up, [false, expected.contains(&GaveUp), false]);
         }
     }
