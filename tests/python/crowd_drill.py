@@ -2,6 +2,8 @@
 
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,11 @@ PATHS = [f"/v1/jobs/shop/{path}" for path in ["items"] * 22 + ["pages", "current
 
 def peak_mib(node):
     return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) >> 10
+
+
+def connections(node):
+    """With the one that asks."""
+    return int(re.search(r"^crawler_client_connections (\d+)", node.call("GET", "/metrics").text, re.MULTILINE)[1])
 
 
 def write(node, value):
@@ -32,9 +39,12 @@ def test_writes_go_on():
         victim, watched, read = cluster.nodes[turn:] + cluster.nodes[:turn]
         watchers = Watchers(watched.address, WATCHERS)
         wait_for("the watchers", lambda watchers=watchers: watchers.watching() == WATCHERS)
-        began = time.monotonic()
-        readers = [stalled_reader(read, path) for path in PATHS * (READERS // len(PATHS))]
-        print(f"the readers have stalled after {time.monotonic() - began:.0f} s")
+        # A reader is dropped after a minute, so they have to come quickly. Those that are gone by now are replaced.
+        with ThreadPoolExecutor(16) as pool:
+            readers = list(pool.map(partial(stalled_reader, read), PATHS * (READERS // len(PATHS))))
+        while connections(read) <= READERS:
+            readers.append(stalled_reader(read, PATHS[0]))
+        print(f"{connections(read) - 1} readers have stalled")
         peaks = [peak_mib(victim)]
 
         victim.kill()
