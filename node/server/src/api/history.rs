@@ -22,7 +22,7 @@ use crate::rpc::no_job;
 const MAX_READERS: usize = 4;
 const BATCH_BYTES: usize = 64 << 10;
 /// A client that takes no batch for this long loses its turn, if another waits for one.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Sender = mpsc::Sender<Result<v1::ChangeBatch, Status>>;
 
@@ -104,7 +104,7 @@ impl HistoryService {
     async fn deliver(&self, batch: v1::ChangeBatch, sender: &Sender) -> bool {
         let began = Instant::now();
         loop {
-            match timeout(PATIENCE, sender.reserve()).await {
+            match timeout(TURN_TIMEOUT, sender.reserve()).await {
                 Ok(room) => return room.map(|room| room.send(Ok(batch))).is_ok(),
                 Err(_) if self.waiting.receiver_count() > 0 || began.elapsed() >= STALL_TIMEOUT => {
                     return false;
