@@ -105,19 +105,28 @@ def test_a_long_history_still_gives_the_current_table(user: User, server: Node) 
             rows = [{"name": f"{page}-{n}{MARKUP}", "price": price, "text": "x" * 10_000} for n in range(50)]
             site.routes[f"/list/{page}"] = json_response(rows)
 
+    def wait_for_pages(pages: int) -> None:
+        def has_ended() -> bool:
+            job = server.get("/v1/jobs/desks")
+            return job["state"] == "finished" and job["counts"]["pages"] == pages
+
+        wait_for(f"the end of a round with {pages} pages in all", has_ended)
+
     site = Site({"/": html(links(*(f"/list/{page}" for page in range(40))))})
     fields = "{name: {json: $.name}, price: {json: $.price}, text: {json: $.text}}"
     rules = f"rules: [{{name: desk, match: {{url: /list/}}, each: {{json: '$[*]'}}, key: [name], fields: {fields}}}]"
     publish(100)
-    open_job(user, server, site, {"rules-text": rules})
-    user.expect(card("Count"), "2,000")
-    publish(150)
-    run_again(server)
-    user.expect(card("Last changes"), "The latest 50 of 2,000")
-    contains(user.text(card("Last changes")), "price: 100 → 150", but_not=["too large"])
-    publish(200)
-    run_again(server)
+    server.call("PUT", "/v1/jobs/desks", {"seeds": [site.url()], "options": {"rules-text": rules}}).ok()
+    wait_for_pages(41)
+    for rounds, price in enumerate([150, 200], 2):
+        publish(price)
+        run_again(server)
+        wait_for_pages(41 * rounds)
+
+    # An open page would read the growing history again and again.
+    user.get(f"{server.url}#/jobs/desks")
     user.expect(card("Last changes"), "too large")
+    user.expect(card("Count"), "2,000")
     contains(user.text(card("Last changes")), "price: 150 → 200")
     user.press("more")
     assert column(user, "Current items", "price") == ["200"] * 100
