@@ -315,6 +315,22 @@ impl ClusterCa {
         Ok(NodeIdentity { certificate: self.certify(node, key.public())?, key: key.pem })
     }
 
+    /// Creates a key and a server certificate for these host names and addresses, for clients that verify them.
+    ///
+    /// # Errors
+    /// If a name is invalid, or the library fails.
+    pub fn issue_for_hosts(&self, hosts: &[String]) -> Result<NodeIdentity, IdentityError> {
+        let making = |error: rcgen::Error| making("a certificate for clients", &error);
+        let key = NodeKey::generate()?;
+        let mut params = CertificateParams::new([hosts, &[API_NAME.to_owned()]].concat()).map_err(making)?;
+        params.distinguished_name = common_name("dolomedes".to_owned());
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        let certificate = params.signed_by(&key.pair, &self.issuer).map_err(making)?.pem();
+        Ok(NodeIdentity { certificate, key: key.pem })
+    }
+
     /// Issues a PEM certificate for a public key. The caller must have verified the node's proof of possession.
     ///
     /// # Errors

@@ -519,6 +519,12 @@ options! {
     #[arg(long, help_heading = "Cluster")]
     politeness_per_job: bool [since 4, update 4;
             serve "Apply --delay and --per-host to each crawl alone, and only --delay to this node's scrapes, instead of to the whole cluster"],
+    /// Also take seeds from the field `url` of this stream's entries, now and whenever more arrive
+    #[arg(long, value_name = "STREAM", help_heading = "Cluster")]
+    seeds_from: Option<String> [since 7],
+    /// Append each published change of an item to this stream, exactly once
+    #[arg(long, value_name = "STREAM", help_heading = "Cluster")]
+    changes_to: Option<String> [since 7, update 7],
     /// Crawl now, and again at the times of this cron expression, such as '30 6 * * MON-FRI' or @daily
     #[arg(long, value_name = "CRON", help_heading = "Cluster")]
     schedule: Option<String> [since 4, update 4

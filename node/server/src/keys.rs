@@ -5,6 +5,7 @@
 #![expect(clippy::disallowed_methods, reason = "files of a claimed data directory")]
 
 mod authority;
+pub mod ports;
 
 use std::{
     fs,

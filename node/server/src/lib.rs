@@ -12,7 +12,7 @@ pub mod observe;
 pub mod results;
 pub mod rpc;
 pub mod scaling;
-mod service;
+pub mod service;
 pub mod snapshot;
 pub mod startup;
 pub mod supervisor;

@@ -12,7 +12,6 @@ mod owner;
 mod relay;
 mod rest;
 mod routes;
-mod tls;
 
 use std::{
     path::PathBuf,
@@ -22,6 +21,7 @@ use std::{
 use anyhow::Context as _;
 use clap::Args;
 use dolomedes_options::Usage;
+use dolomedes_server::keys::ports;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -83,7 +83,8 @@ impl Server {
     pub async fn start(args: &HttpArgs) -> anyhow::Result<Option<Self>> {
         let Some(address) = &args.http_listen else { return Ok(None) };
         let files = args.http_cert.clone().zip(args.http_key.clone());
-        let tls = files.map(|(cert, key)| tls::watch_files(cert, key)).transpose().map_err(Usage)?;
+        let tls =
+            files.map(|(cert, key)| ports::watch_files("http", cert, key)).transpose().map_err(Usage)?;
         let socket = TcpListener::bind(address).await.with_context(|| {
             format!(
                 "--http-listen {address}: cannot listen; choose a free port on an address of this machine (for `serve`, with --listen)"

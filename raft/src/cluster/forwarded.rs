@@ -14,8 +14,9 @@ use crate::{
         Claimed, Command, Consumer, Counters, Reply, TokenHash,
         placement::Placement,
         shards::{self, Query, Report},
+        streams,
     },
-    group::{Group, SubmitError, WriteBarrier},
+    group::{Group, SubmitError, Woken, WriteBarrier},
     machine::read::{ConsumerInfo, Outlook, QueueInfo, State, TokenInfo},
 };
 
@@ -55,6 +56,10 @@ pub(super) enum ForwardedRequest {
     SubmitLater(Box<Command>),
     /// The version and value of a checkpoint.
     VersionedCheckpoint(String),
+    /// Operations on streams that write nothing. The response is their reply.
+    ReadStreams(streams::Batch),
+    /// See [`Group::woken`].
+    Woken(u64),
 }
 
 /// The leader's response.
@@ -88,6 +93,8 @@ pub(super) enum ForwardedResponse {
     Outlooks(u64, Vec<Outlook>),
     /// To [`ForwardedRequest::VersionedCheckpoint`].
     VersionedCheckpoint(Option<(u64, Bytes)>),
+    /// To [`ForwardedRequest::Woken`].
+    Woken(Woken),
 }
 
 impl ForwardedRequest {
@@ -95,7 +102,8 @@ impl ForwardedRequest {
     pub(super) async fn answer(self, group: &Group) -> Result<ForwardedResponse, SubmitError> {
         let can_wait = matches!(self, Self::SubmitLater(_));
         match self {
-            Self::Submit(command) | Self::SubmitLater(command) => {
+            Self::Submit(mut command) | Self::SubmitLater(mut command) => {
+                command.set_wall_time(group.wall_ms());
                 // A former leader may be wrong, which costs its caller one more poll.
                 let leads = group.watch().borrow().leads;
                 if leads && let Some(claimed) = empty_claim(group, &command).await {
@@ -111,6 +119,7 @@ impl ForwardedRequest {
             Self::LiftBarrier(hold) => {
                 return group.lift_barrier(hold).boxed().await.map(ForwardedResponse::LiftBarrier);
             }
+            Self::Woken(index) => return group.woken(index).boxed().await.map(ForwardedResponse::Woken),
             Self::ExcludedAt(node) => {
                 return group.excluded_at(node).boxed().await.map(ForwardedResponse::ExcludedAt);
             }
@@ -131,7 +140,11 @@ impl ForwardedRequest {
                     | Self::SubmitLater(_)
                     | Self::WriteBarrier
                     | Self::LiftBarrier(_)
+                    | Self::Woken(_)
                     | Self::ExcludedAt(_) => None,
+                    Self::ReadStreams(batch) => {
+                        Some(ForwardedResponse::Reply(Box::new(Reply::Streams(state.streams(batch)?))))
+                    }
                     Self::Placement => Some(ForwardedResponse::Placement(Box::new(state.placement()?))),
                     Self::Delivered(worker) => {
                         Some(ForwardedResponse::Delivered(state.delivered_upto(*worker)?))
@@ -215,6 +228,8 @@ pub(super) fn put_request(to: &mut Encoder, request: &ForwardedRequest) {
             to.u8(14).bytes(&encode_commands(0, std::slice::from_ref(command)))
         }
         ForwardedRequest::VersionedCheckpoint(name) => to.u8(15).str(name),
+        ForwardedRequest::ReadStreams(batch) => to.u8(16).bytes(&batch.encode_to_vec()),
+        ForwardedRequest::Woken(index) => to.u8(17).uint(*index),
     };
 }
 
@@ -237,6 +252,10 @@ pub(super) fn request(from: &mut Decoder<'_>) -> Result<ForwardedRequest, Decode
         13 => ForwardedRequest::Outlooks(from.str()?.to_owned()),
         14 => ForwardedRequest::SubmitLater(take_command(from)?),
         15 => ForwardedRequest::VersionedCheckpoint(from.str()?.to_owned()),
+        16 => ForwardedRequest::ReadStreams(
+            streams::Batch::decode(from.bytes()?).map_err(|_| from.error("malformed batch"))?,
+        ),
+        17 => ForwardedRequest::Woken(from.uint()?),
         _ => return Err(from.error("unknown forwarded request type")),
     })
 }
@@ -302,6 +321,7 @@ pub(super) fn put_response(to: &mut Encoder, response: &Result<ForwardedResponse
         Ok(ForwardedResponse::VersionedCheckpoint(found)) => {
             to.u8(20).option(found.as_ref(), |to, (version, value)| _ = to.uint(*version).bytes(value));
         }
+        Ok(ForwardedResponse::Woken(woken)) => _ = to.u8(21).bytes(&woken.encode_to_vec()),
         Err(SubmitError::Closed) => _ = to.u8(10),
         Err(SubmitError::NotLeader { leader }) => {
             to.u8(11).option(*leader, |to, leader| _ = to.uint(leader));
@@ -375,6 +395,9 @@ pub(super) fn response(
         ),
         20 => ForwardedResponse::VersionedCheckpoint(
             from.option(|from| Ok((from.uint()?, Bytes::copy_from_slice(from.bytes()?))))?,
+        ),
+        21 => ForwardedResponse::Woken(
+            Woken::decode(from.bytes()?).map_err(|_| from.error("malformed buckets"))?,
         ),
         _ => return Err(from.error("unknown forwarded response type")),
     }))

@@ -16,8 +16,9 @@ use crate::{
     command::{
         Command, QueueId, Reply, TokenHash,
         shards::{Action, Query, Report},
+        streams,
     },
-    group::{SubmitError, WriteBarrier},
+    group::{SubmitError, Woken, WriteBarrier},
     machine::read::{ConsumerInfo, Outbox, Outlook, QueueInfo, TokenInfo},
 };
 
@@ -120,6 +121,22 @@ impl ClusterNode {
     pub async fn versioned_checkpoint(&self, name: &str) -> Result<Option<(u64, Bytes)>, SubmitError> {
         match self.shared().ask_leader(META, ForwardedRequest::VersionedCheckpoint(name.to_owned())).await? {
             ForwardedResponse::VersionedCheckpoint(found) => Ok(found),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
+    /// Runs operations on streams that write nothing.
+    pub async fn read_streams(&self, batch: streams::Batch) -> Result<Reply, SubmitError> {
+        match self.shared().ask_leader(streams::GROUP, ForwardedRequest::ReadStreams(batch)).await? {
+            ForwardedResponse::Reply(reply) => Ok(*reply),
+            _ => Err(SubmitError::Unknown),
+        }
+    }
+
+    /// Waits up to a second for streams to change after the log index that the last call has returned.
+    pub async fn woken_streams(&self, index: u64) -> Result<Woken, SubmitError> {
+        match self.shared().ask_leader(streams::GROUP, ForwardedRequest::Woken(index)).await? {
+            ForwardedResponse::Woken(woken) => Ok(woken),
             _ => Err(SubmitError::Unknown),
         }
     }

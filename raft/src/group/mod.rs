@@ -31,6 +31,7 @@ pub mod state;
 mod status;
 mod trim;
 pub mod types;
+mod wakes;
 mod watermark;
 
 use std::{collections::BTreeMap, future::Future, path::PathBuf, sync::Arc, time::Duration};
@@ -70,6 +71,7 @@ pub use self::{
     rpc::{GroupHandler, Outdated, batch_heartbeats},
     settings::GroupTimeouts,
     status::{FollowerMetrics, GroupMetrics, GroupStatus, MembershipId},
+    wakes::Woken,
 };
 use crate::{
     command::{Command, LogTime, Reply},

@@ -16,6 +16,10 @@ impl Stamper {
         Self { clock, stamps: Mutex::default() }
     }
 
+    pub(super) fn clock_ms(&self) -> u64 {
+        (self.clock)()
+    }
+
     pub(super) fn stamp(&self) -> LogTime {
         let clock_ms = (self.clock)();
         self.stamps.lock().stamp(clock_ms)

@@ -28,6 +28,7 @@ use super::{
     runtime::blocking,
     snapshot::{SnapshotData, Snapshots, read_position},
     types::{LogEntry, LogId, Replies, Snapshot, SnapshotMeta, StoredMembership, Types},
+    wakes::Wakes,
 };
 use crate::{
     cluster::META,
@@ -62,6 +63,7 @@ pub(super) struct Shared {
     /// Index of the last entry whose rows are written.
     pub(super) applied: watch::Sender<u64>,
     pub(super) names: Names,
+    pub(super) wakes: watch::Sender<Wakes>,
     /// An error from the background filter rebuild. It fails the next apply.
     damage: OnceLock<Error>,
     /// That of the current generation.
@@ -112,6 +114,7 @@ impl GroupState {
         }
         let machine = Machine::new(group, position.generation);
         let applied = watch::Sender::new(position.applied.map_or(0, |id| id.index));
+        let wakes = watch::Sender::new(Wakes::new(*applied.borrow()));
         let (names, damage) = (Names::default(), OnceLock::new());
         let seen_filter = Mutex::new(machine.seen_filter());
         let applier = Mutex::new(Applier { machine, records: Records::default() });
@@ -126,6 +129,7 @@ impl GroupState {
             snapshots,
             applied,
             names,
+            wakes,
             damage,
             seen_filter,
             applier,
@@ -206,7 +210,7 @@ impl GroupState {
                 answers.push((responder, replies));
             }
         }
-        let queues_changed = overlay.queues_changed();
+        let (queues_changed, woken) = (overlay.queues_changed(), overlay.take_woken());
         let (mut batch, records) = overlay.finish();
         batch.put(Family::Meta, position_key(shared.group), self.position.encode());
         // After a crash the entries are applied again. They are purged only behind a snapshot, which makes these rows durable.
@@ -222,6 +226,10 @@ impl GroupState {
             shared.names.changed();
         }
         self.publish_applied();
+        if !woken.is_empty() {
+            let applied = *shared.applied.borrow();
+            shared.wakes.send_modify(|wakes| wakes.add(applied, woken));
+        }
         for (responder, replies) in answers {
             responder.send(Replies(replies));
         }
@@ -292,6 +300,8 @@ impl RaftStateMachine<Types> for GroupState {
             "installed a snapshot from the leader"
         );
         self.publish_applied();
+        let applied = *self.shared.applied.borrow();
+        self.shared.wakes.send_replace(Wakes::new(applied));
         fill_filter(&self.shared).map_err(fatal)
     }
 

@@ -156,9 +156,9 @@ class OnLaptop(User):
 
 
 class InCluster(User):
-    def __init__(self, market, *flags, nodes=1):
+    def __init__(self, market, *flags, nodes=1, cluster=None):
         super().__init__(market, *flags)
-        self.cluster, self.is_submitted = Cluster(nodes, HTTP, timeout=120), False
+        self.cluster, self.is_submitted = cluster or Cluster(nodes, HTTP, timeout=120), False
 
     def __call__(self, command, *more, code=0):
         return self.cluster("job", command, "shops", *more, code=code)

@@ -67,6 +67,8 @@ fn crawl(mut options: CrawlOptions, requests_file: Option<PathBuf>) -> anyhow::R
         ("node-label", !options.job.node_label.is_empty()),
         ("shards", options.job.shards.is_some_and(|shards| shards != 1)),
         ("schedule", options.job.schedule.is_some()),
+        ("seeds-from", options.job.seeds_from.is_some()),
+        ("changes-to", options.job.changes_to.is_some()),
         ("expire-after", options.job.expire_after.is_some()),
     ] {
         ensure!(!is_set, "--{flag} needs a cluster; leave it out, or use `dolomedes job submit`");
@@ -122,6 +124,7 @@ pub fn job(
     ensure!(options.priority <= Some(9), "--priority must be 0 to 9");
     dolomedes_options::Cron::of(options)?;
     dolomedes_options::cron::expire_after_ms(options)?;
+    check_streams(options)?;
     let shards = options.shards.unwrap_or(1);
     ensure!((1..=MAX_SHARDS).contains(&shards), "--shards must be 1 to {MAX_SHARDS}");
     ensure!(
@@ -132,6 +135,7 @@ pub fn job(
     if options.rules.is_none() && options.rules_text.is_none() {
         ensure!(options.arg.is_empty(), "--arg sets a value in the rules; add --rules");
         ensure!(!options.drop_excluded, "--drop-excluded applies to items; add --rules");
+        ensure!(options.changes_to.is_none(), "--changes-to delivers the changes of items; add --rules");
         ensure!(!options.only_changes, "--only-changes selects items; add --rules");
         ensure!(options.change_by != Some(ChangeBy::Items), "--change-by items compares items; add --rules");
     }
@@ -190,6 +194,28 @@ fn extraction(options: &JobOptions, version: Option<RuleVersion>) -> ExtractConf
         metadata: options.metadata,
         content: format.map(|format| Content { format, main: options.main_content }),
     }
+}
+
+fn check_streams(options: &JobOptions) -> anyhow::Result<()> {
+    use dolomedes_raft::command::streams::KEY_BYTES;
+
+    for (flag, key) in [("--seeds-from", &options.seeds_from), ("--changes-to", &options.changes_to)] {
+        let Some(key) = key else { continue };
+        ensure!(
+            (1..=KEY_BYTES).contains(&key.len()) && !key.contains(char::is_control),
+            "{flag} must be the key of a stream, of 1 to {KEY_BYTES} bytes without control characters"
+        );
+        ensure!(!key.contains("://"), "{flag} takes the key of one of the cluster's own streams, not a URL");
+        ensure!(
+            options.expire_after.is_none(),
+            "--expire-after could delete the job while its stream is still in use; leave out {flag} or --expire-after"
+        );
+    }
+    ensure!(
+        options.seeds_from.is_none() || options.seeds_from != options.changes_to,
+        "--seeds-from and --changes-to must be different streams"
+    );
+    Ok(())
 }
 
 /// Refuses a job that has neither rules with `start` nor a seed that it may request.

@@ -52,6 +52,8 @@ const OPTIONS: &[(&[&str], OnResume)] = &[
             "schedule",
             "timezone",
             "expire-after",
+            "seeds-from",
+            "changes-to",
         ],
         Applies,
     ),

@@ -11,6 +11,7 @@ mod seeds;
 pub(super) mod shards;
 mod shortfalls;
 mod sites;
+pub(super) mod streams;
 mod times;
 
 use std::time::Duration;
@@ -244,7 +245,7 @@ impl JobsApi for JobService {
             let _turn = self.0.store.copying.turn.lock().await;
             let _times_turn = self.0.timetable.turn.write().await;
             self.0.jobs.forget_settings(&name);
-            let deleted = lifecycle::delete(&self.0.node, meta, request).await;
+            let deleted = lifecycle::delete(&self.0, meta, request).await;
             // Another loop may have read them again meanwhile.
             self.0.jobs.forget_settings(&name);
             deleted

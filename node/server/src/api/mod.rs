@@ -40,7 +40,7 @@ use crate::{
     rpc::{
         Answer, FORWARDED, Forwarder, failed, judge, pass_stream_on, read, refused, submit, there, unexpected,
     },
-    service::Wakes,
+    service::{Error, Tokens, Wakes, streams::Streams},
     supervisor::{Supervisor, Table},
     timetable::Timetable,
 };
@@ -54,19 +54,34 @@ pub struct Api {
     pub supervisor: Arc<Supervisor>,
     /// Keeps their results.
     pub store: Arc<Store>,
+    /// Its access to streams.
+    pub streams: Arc<Streams>,
     jobs: Arc<Catalog>,
     timetable: Arc<Timetable>,
     rpc: Arc<Forwarder>,
     wakes: Arc<Wakes>,
     notices: Arc<jobs::notices::Work>,
     /// The cluster's CA; `None` in an insecure cluster.
-    authority: Option<Arc<Authority>>,
+    pub authority: Option<Arc<Authority>>,
+    tokens: Option<Arc<Tokens>>,
+    bridges: Arc<jobs::streams::Problems>,
+}
+
+/// Why a caller gets no role.
+pub enum Denial {
+    /// Its token is not valid.
+    Invalid(String),
+    /// The token cannot be checked now.
+    Unavailable(String),
 }
 
 dolomedes_raft::thread_safe!(Api {
     node,
     supervisor,
     store,
+    streams,
+    tokens,
+    bridges,
     jobs,
     timetable,
     rpc,
@@ -91,7 +106,32 @@ impl Api {
         let supervisor = Arc::new(Supervisor::new(store.clone(), table, clock, policy));
         let timetable = Arc::new(Timetable::new(jobs.clone(), supervisor.clone()));
         let wakes = Arc::new(Wakes::new(crate::keys::random()?));
-        Ok(Self { node, supervisor, store, jobs, timetable, rpc, wakes, notices: Arc::default(), authority })
+        let streams = Arc::new(Streams::new(node.clone(), crate::keys::random()?));
+        let tokens = authority.clone().map(|authority| Tokens::new(node.clone(), authority));
+        let (notices, bridges) = Default::default();
+        Ok(Self {
+            node,
+            supervisor,
+            store,
+            streams,
+            jobs,
+            timetable,
+            rpc,
+            wakes,
+            notices,
+            authority,
+            tokens,
+            bridges,
+        })
+    }
+
+    /// The role of a caller with this access token. In an insecure cluster, everybody is an administrator.
+    pub async fn role(&self, token: &str) -> Result<Role, Denial> {
+        let Some(tokens) = &self.tokens else { return Ok(Role::Admin) };
+        tokens.role(token).await.map_err(|error| match error {
+            Error::Unauthenticated(reason) => Denial::Invalid(reason),
+            error => Denial::Unavailable(error.to_string()),
+        })
     }
 
     /// Runs the jobs, their copies and their timetable until [`Supervisor::stop`].
@@ -101,6 +141,7 @@ impl Api {
             self.supervisor.start().await;
             tokio::spawn(copies::run(self.store.clone()));
             tokio::spawn(self.timetable.clone().run(jobs::JobService(self.clone())));
+            tokio::spawn(jobs::streams::run(self.clone()));
             self.supervisor.run().await;
         })
     }

@@ -61,6 +61,7 @@ impl ProblemService {
         report.problems.extend(crate::health::links::problems(&self.api.node));
         report.problems.extend(self.api.store.copying.problems());
         report.problems.extend(self.api.timetable.problems());
+        report.problems.extend(self.api.bridges.list());
         report.problems.extend(self.api.supervisor.problems());
         report.problems.sort_by_key(|problem| problem.kind != SNAPSHOT && problem.kind != SINK);
         report.problems.truncate(MAX_PROBLEMS);

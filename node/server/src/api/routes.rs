@@ -15,7 +15,7 @@ use super::{
 use crate::{
     health::{Monitor, explain_outage},
     scaling::Policy,
-    service::{Feeds, Tokens},
+    service::Feeds,
     snapshot::Snapshotter,
 };
 
@@ -133,9 +133,8 @@ impl Api {
             let explaining = from_fn_with_state(monitor, explain_outage);
             let tracing = from_fn(crate::observe::trace_call);
             // One call to `layer`, because each one boxes and clones the service on every request.
-            let router = match self.authority.clone() {
-                Some(authority) => {
-                    let tokens = Tokens::new(self.node.clone(), authority);
+            let router = match self.tokens.clone() {
+                Some(tokens) => {
                     let gate = Arc::new(auth::Authenticator { node: self.node.clone(), tokens, roles });
                     router.layer((disk_guard, explaining, from_fn_with_state(gate, auth::check), tracing))
                 }

@@ -34,6 +34,8 @@ pub const DISK: &str = "disk";
 pub const FETCH: &str = "fetch";
 /// A node refuses clients, because it has too many.
 pub const CLIENTS: &str = "clients";
+/// A job cannot read or write its stream.
+pub const STREAM: &str = "stream";
 
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
@@ -157,6 +159,7 @@ pub fn describe(problem: &v1::Problem) -> String {
         DISK => "a disk is nearly full".to_owned(),
         FETCH => "a node fails where others succeed".to_owned(),
         CLIENTS => "clients are refused".to_owned(),
+        STREAM => "its stream is held up".to_owned(),
         SCHEDULE => "behind schedule".to_owned(),
         other => other.to_owned(),
     };

@@ -189,7 +189,8 @@ impl Change {
 
     /// Whether only the place and lifetime of the results change.
     pub(crate) fn only_output(&self) -> bool {
-        const OUTPUT: [&str; 6] = ["sink", "copies", "expire-after", "keep", "notify", "notify-on"];
+        const OUTPUT: [&str; 7] =
+            ["sink", "copies", "expire-after", "keep", "notify", "notify-on", "changes-to"];
         self.differences.iter().all(|difference| OUTPUT.contains(&difference.option.as_str()))
     }
 }

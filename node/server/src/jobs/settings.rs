@@ -22,6 +22,8 @@ pub(crate) struct Settings {
     pub per_host: u32,
     pub has_sinks: bool,
     pub notifies: bool,
+    pub seeds_from: Option<String>,
+    pub changes_to: Option<String>,
     pub nodes: NodeSelector,
     /// Unknown for a job from before cluster version 4.
     pub created_ms: Option<u64>,
@@ -48,6 +50,8 @@ impl Settings {
             nodes: NodeSelector::of(&options).unwrap_or_default(),
             has_sinks: !options.sink.is_empty(),
             notifies: options.notify.is_some(),
+            seeds_from: options.seeds_from.clone(),
+            changes_to: options.changes_to.clone(),
             keep: options.keep,
             every_ms: options.every.map(|every| every.min_ms),
             created_ms,

@@ -80,7 +80,9 @@ impl Spec {
         );
         let seeds = if seeds.is_empty() { Vec::new() } else { resolve::seeds(seeds)? };
         let config = resolve::job(seeds.clone(), &options, "/".into(), "/".into())?;
-        resolve::require_start(&config)?;
+        if options.seeds_from.is_none() || !seeds.is_empty() {
+            resolve::require_start(&config)?;
+        }
         ensure!(
             !config.sinks.uses_stdout(),
             "--sink - works only with `crawl`; use another sink, or `job export`"

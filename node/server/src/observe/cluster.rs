@@ -6,6 +6,7 @@ use dolomedes_crawl::observe::{observe_storage, read_queues};
 use dolomedes_netproto::wire::v1::HealthReply;
 use dolomedes_raft::{
     cluster::{ClusterNode, META},
+    command::streams,
     group::{Group, GroupMetrics},
 };
 use dolomedes_telemetry::metrics::sampler::{Sampler, Samples};
@@ -46,7 +47,16 @@ pub fn observe_node(node: &ClusterNode, monitor: Monitor) -> Vec<Sampler> {
             raft_gauges(samples, group, &metrics);
         }
     });
-    storage.into_iter().flatten().chain([jobs, cluster]).collect()
+
+    let (replica, mut read_at) = (node.group(streams::GROUP), None);
+    let streams = Sampler::start(move |samples| {
+        let Some(group) = &replica else { return };
+        let state = Some((*group.applied().borrow(), group.watch().borrow().heard));
+        samples.cached(0, std::mem::replace(&mut read_at, state) != state, |samples| {
+            super::streams::gauges(samples, group)
+        });
+    });
+    storage.into_iter().flatten().chain([jobs, cluster, streams]).collect()
 }
 
 /// Lists the node's groups, to which more can be added.

@@ -4,6 +4,7 @@ mod cluster;
 mod events;
 mod grpc;
 mod message;
+mod streams;
 
 pub use self::cluster::observe_node;
 pub(crate) use self::{

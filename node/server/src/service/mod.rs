@@ -5,6 +5,7 @@ mod error;
 mod feed;
 mod group;
 mod roles;
+pub mod streams;
 mod tokens;
 mod wakes;
 mod watch;

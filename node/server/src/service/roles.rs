@@ -10,15 +10,15 @@ const MARKER_AT: usize = 24;
 /// What a caller may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Role {
-    /// Only put messages into queues
+    /// Only put messages into queues and streams
     Produce,
-    /// Only take and complete the messages of queues
+    /// Only take and complete the messages of queues and streams
     Consume,
     /// Only use locks and the registry
     Coordinate,
     /// Inspect, watch and export
     Read,
-    /// Also change jobs, queues, locks, the registry and checkpoints
+    /// Also change jobs, queues, streams, locks, the registry and checkpoints
     Write,
     /// Also manage nodes, tokens and snapshots
     Admin,
@@ -29,7 +29,7 @@ impl Role {
         [Self::Produce, Self::Consume, Self::Coordinate, Self::Read, Self::Write, Self::Admin];
 
     /// Whether it may do all that `other` may.
-    pub(crate) fn includes(self, other: Self) -> bool {
+    pub fn includes(self, other: Self) -> bool {
         self == other || self == Self::Admin || self == Self::Write && other != Self::Admin
     }
 

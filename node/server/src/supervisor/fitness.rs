@@ -73,14 +73,16 @@ impl Supervisor {
         *shortage = Some(text);
     }
 
+    /// What to tell a user while the disk is nearly full.
+    pub fn disk_shortage(&self) -> Option<String> {
+        self.fitness.disk_shortage.lock().clone()
+    }
+
     /// Why this node leaves a job to the others.
     pub(super) fn refusal(&self, settings: &Settings) -> Option<String> {
         if self.node.paths().awaits_route() {
             return Some("no other node has connected to this worker yet".to_owned());
         }
-        settings
-            .nodes
-            .refusal(&self.zone(), &self.policy.labels)
-            .or_else(|| self.fitness.disk_shortage.lock().clone())
+        settings.nodes.refusal(&self.zone(), &self.policy.labels).or_else(|| self.disk_shortage())
     }
 }

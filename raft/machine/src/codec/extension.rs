@@ -58,6 +58,7 @@ extensions! {
     RedriveFrom = 12,
     Repeat = 13,
     SkipNumbers = 14,
+    Streams = 15,
 }
 
 /// `None` if this binary does not know the command or one of its fields.

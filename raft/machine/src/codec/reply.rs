@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use dolomedes_storage::codec::{Decoder, Encoder};
+use prost::Message as _;
 
 use super::{
     DecodeError, Source,
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::command::{
     Attached, Bootstrapped, Claimed, CompletionVerdict, Enrolled, Grant, Message, MessageId, PutStatus,
-    Refusal, Reply, SweepCursor,
+    Refusal, Reply, SweepCursor, streams::Outcomes,
 };
 
 /// The newest version of a reply's bytes, and so far the only one.
@@ -44,6 +45,7 @@ mod tag {
     pub(super) const BOOTSTRAPPED: u8 = 19;
     pub(super) const ENROLLED: u8 = 20;
     pub(super) const RECALLED: u8 = 21;
+    pub(super) const STREAMS: u8 = 22;
 }
 
 fn encode_flags(to: &mut Encoder, flags: &[bool]) {
@@ -99,6 +101,7 @@ pub fn encode_reply(reply: &Reply) -> Vec<u8> {
         Reply::Recalled { moved, next } => {
             to.u8(tag::RECALLED).uint(*moved).option(*next, encode_requeue);
         }
+        Reply::Streams(outcomes) => _ = to.u8(tag::STREAMS).bytes(&outcomes.encode_to_vec()),
         Reply::Session(session) => _ = to.u8(tag::SESSION).uint(*session),
         Reply::Kept(kept) => encode_flags(to.u8(tag::KEPT), kept),
         Reply::Acquired(acquired) => encode_acquired(to.u8(tag::ACQUIRED), acquired),
@@ -156,6 +159,9 @@ pub fn decode_reply(bytes: Bytes) -> Result<Reply, DecodeError> {
             moved: from.uint()?,
             next: from.option(|from| decode_requeue(&mut from.decoder))?,
         },
+        tag::STREAMS => Reply::Streams(
+            Outcomes::decode(from.bytes()?).map_err(|_| from.decoder.error("malformed outcomes"))?,
+        ),
         tag::SESSION => Reply::Session(from.uint()?),
         tag::KEPT => Reply::Kept(decode_flags(from)?),
         tag::ACQUIRED => Reply::Acquired(decode_acquired(from)?),

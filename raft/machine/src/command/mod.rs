@@ -18,6 +18,7 @@ pub mod rounds;
 pub mod shards;
 pub mod shortfalls;
 pub mod skip;
+pub mod streams;
 
 use bytes::Bytes;
 
@@ -431,6 +432,8 @@ pub enum Command {
     Repeat(repeat::Repeat),
     /// Raises the numbers of a restored or rebuilt group above all that it may have given out.
     SkipNumbers(skip::SkipNumbers),
+    /// Changes or reads streams. → [`Reply::Streams`]
+    Streams(streams::Batch),
 }
 
 impl Command {
@@ -439,6 +442,15 @@ impl Command {
         match self {
             Self::Once { command, .. } => command,
             command => command,
+        }
+    }
+
+    /// Gives the leader's wall time to a command that needs it.
+    pub fn set_wall_time(&mut self, wall_ms: u64) {
+        match self {
+            Self::Once { command, .. } => command.set_wall_time(wall_ms),
+            Self::Streams(batch) => batch.wall_ms = wall_ms,
+            _ => {}
         }
     }
 }
@@ -514,6 +526,8 @@ pub enum Reply {
     Bootstrapped(Bootstrapped),
     /// The node's number.
     Enrolled(Enrolled),
+    /// What operations on streams have done.
+    Streams(streams::Outcomes),
     /// The command cannot be executed; nothing has changed.
     Refused(Refusal),
 }

@@ -9,6 +9,7 @@ use super::{
     overlay::Overlay,
     records::{Clock, Queue, Stored},
     seen::SeenFilter,
+    streams::Streams,
     tables::{Table, Tables, parts, read_id},
 };
 use crate::command::{Command, Consumer, LogTime, QueueId, QueueState, Refusal, Reply};
@@ -122,6 +123,11 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
             }
             Command::Repeat(repeat) => self.repeat(repeat),
             Command::SkipNumbers(skip) => self.skip_numbers(*skip),
+            Command::Streams(batch) => {
+                let (outcomes, woken) = Streams::run(&mut self.store.rows, self.tables, self.now, batch)?;
+                self.store.woken.extend(woken);
+                Ok(Reply::Streams(outcomes))
+            }
             Command::FilteredPut(put) => self.put_filtered(put),
             Command::SetPlacement(set) => self.set_placement(set),
             Command::Shards(command) => self.run_for_shards(command),

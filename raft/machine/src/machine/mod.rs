@@ -41,6 +41,7 @@ mod session;
 mod shards;
 mod shortfalls;
 mod skip;
+mod streams;
 mod sweep;
 mod tables;
 mod tick;

@@ -36,6 +36,7 @@ pub struct Overlay<'a> {
     pub(super) clients: Cache<ClientId, Client>,
     /// Whether a queue was created, dropped or reconfigured.
     pub(super) queues_changed: bool,
+    pub(super) woken: Vec<u32>,
 }
 
 impl<'a> Overlay<'a> {
@@ -48,12 +49,28 @@ impl<'a> Overlay<'a> {
     pub fn resume(reader: &'a dyn Reader, records: Records) -> Self {
         let Records { clock, queues, keys, leased, receipts, group_counters, clients } = records;
         let rows = Rows::new(reader);
-        Self { rows, clock, queues, keys, leased, receipts, group_counters, clients, queues_changed: false }
+        Self {
+            rows,
+            clock,
+            queues,
+            keys,
+            leased,
+            receipts,
+            group_counters,
+            clients,
+            queues_changed: false,
+            woken: Vec::new(),
+        }
     }
 
     /// Whether a queue was created, dropped or reconfigured.
     pub fn queues_changed(&self) -> bool {
         self.queues_changed
+    }
+
+    /// The [buckets](crate::command::streams::bucket) of the streams whose blocked readers have to look again.
+    pub fn take_woken(&mut self) -> Vec<u32> {
+        std::mem::take(&mut self.woken)
     }
 
     /// The approximate size of the buffered writes.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    iter::from_fn,
     ops::{Bound, ControlFlow},
 };
 
@@ -12,6 +13,12 @@ use dolomedes_storage::{
 
 /// One row: its key and its value.
 pub(super) type Row = (Vec<u8>, Vec<u8>);
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Order {
+    Ascending,
+    Descending,
+}
 
 /// Buffered writes over a [`Reader`].
 pub(super) struct Rows<'a> {
@@ -119,63 +126,71 @@ impl<'a> Rows<'a> {
         (limit, bytes): (usize, usize),
         wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<Row>> {
-        let (from, to) = range;
-        let mut found = ScanResult { rows: Vec::new(), rows_left: limit, bytes_left: bytes };
-        if found.is_full() || from >= to {
-            return Ok(found.rows);
+        let (mut found, mut bytes_left) = (Vec::new(), bytes);
+        if limit == 0 || bytes == 0 {
+            return Ok(found);
+        }
+        self.visit(family, range, Order::Ascending, |key, value| {
+            if wanted(key) {
+                found.push((key.to_vec(), value.to_vec()));
+                bytes_left = bytes_left.saturating_sub(value.len());
+            }
+            Ok(found.len() < limit && bytes_left > 0)
+        })?;
+        Ok(found)
+    }
+
+    /// Visits the rows of `[from, to)` for as long as `visit` returns true.
+    pub(super) fn visit(
+        &self,
+        family: Family,
+        (from, to): (&[u8], &[u8]),
+        order: Order,
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<bool>,
+    ) -> Result<()> {
+        if from >= to {
+            return Ok(());
         }
         let bounds = (Bound::Included(from), Bound::Excluded(to));
-        let buffered = self.buffered[family_index(family)].range::<[u8], _>(bounds);
-        let mut buffered = buffered.filter(|(key, _)| wanted(key)).peekable();
-        self.reader.scan(family, from, to, &mut |key, value| {
-            if !wanted(key) {
-                return ControlFlow::Continue(());
-            }
-            while !found.is_full()
-                && let Some((k, v)) = buffered.next_if(|(k, _)| k.as_slice() < key)
-            {
-                found.add(k, v.as_deref());
-            }
-            if !found.is_full() {
-                match buffered.next_if(|(k, _)| k.as_slice() == key) {
-                    Some((k, v)) => found.add(k, v.as_deref()),
-                    None if self.is_dropped(family, key) => {}
-                    None => found.add(key, Some(value)),
+        let mut range = self.buffered[family_index(family)].range::<[u8], _>(bounds);
+        let is_ascending = order == Order::Ascending;
+        let mut buffered = from_fn(|| if is_ascending { range.next() } else { range.next_back() }).peekable();
+
+        // Visits the buffered rows up to a stored one, which the last of them may replace.
+        let mut merge = |key: &[u8], value: &[u8]| {
+            let is_due = |at: &[u8]| if is_ascending { at <= key } else { at >= key };
+            let mut is_hidden = self.is_dropped(family, key);
+            while let Some((at, written)) = buffered.next_if(|(at, _)| is_due(at)) {
+                is_hidden |= at == key;
+                if let Some(written) = written
+                    && !visit(at, written)?
+                {
+                    return Ok(false);
                 }
             }
-            if found.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        })?;
-        while !found.is_full()
-            && let Some((k, v)) = buffered.next()
-        {
-            found.add(k, v.as_deref());
+            Ok(is_hidden || visit(key, value)?)
+        };
+        let mut goes_on: Result<bool> = Ok(true);
+        let mut stored = |key: &[u8], value: &[u8]| {
+            goes_on = merge(key, value);
+            if matches!(goes_on, Ok(true)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        match order {
+            Order::Ascending => self.reader.scan(family, from, to, &mut stored)?,
+            Order::Descending => self.reader.scan_back(family, from, to, &mut stored)?,
         }
-        Ok(found.rows)
+
+        let mut goes_on = goes_on?;
+        while goes_on && let Some((key, written)) = buffered.next() {
+            if let Some(written) = written {
+                goes_on = visit(key, written)?;
+            }
+        }
+        Ok(())
     }
 
     fn is_dropped(&self, family: Family, key: &[u8]) -> bool {
         self.dropped.iter().any(|(f, from, to)| *f == family && from.as_slice() <= key && key < to.as_slice())
-    }
-}
-
-/// Scan results, limited by count and by value bytes.
-struct ScanResult {
-    rows: Vec<Row>,
-    rows_left: usize,
-    bytes_left: usize,
-}
-
-impl ScanResult {
-    fn is_full(&self) -> bool {
-        self.rows_left == 0 || self.bytes_left == 0
-    }
-
-    /// Adds a row, unless it is deleted.
-    fn add(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let Some(value) = value else { return };
-        self.rows.push((key.to_vec(), value.to_vec()));
-        self.rows_left -= 1;
-        self.bytes_left = self.bytes_left.saturating_sub(value.len());
     }
 }
 

@@ -112,6 +112,22 @@ pub(super) enum Table {
     Inventory = 44,
     /// queue → the result of the last reconciliation, and the lease of the next.
     Reconciliation = 45,
+    /// hash, key → a stream.
+    Stream = 46,
+    /// () → the last number of a stream or consumer group.
+    StreamNumber = 47,
+    /// stream, last id → a run of entries.
+    StreamRun = 48,
+    /// stream, name → a consumer group.
+    StreamGroup = 49,
+    /// stream, group, name → a consumer.
+    StreamConsumer = 50,
+    /// stream, group, id → the delivery of a pending entry.
+    StreamPending = 51,
+    /// stream, group, consumer, id: pending entries by their owner.
+    StreamOwned = 52,
+    /// name → a producer's mark.
+    StreamMark = 53,
 }
 
 impl Table {
@@ -139,6 +155,15 @@ impl Table {
         Table::ShortfallCount,
         Table::Inventory,
         Table::Reconciliation,
+    ];
+
+    /// The tables whose keys start with the number of a stream.
+    pub(super) const OF_STREAM: [Table; 5] = [
+        Table::StreamRun,
+        Table::StreamGroup,
+        Table::StreamConsumer,
+        Table::StreamPending,
+        Table::StreamOwned,
     ];
 }
 
@@ -177,7 +202,7 @@ impl Tables {
         Self { group, generation }
     }
 
-    fn start(&self, table: Table) -> KeyBuilder {
+    pub(super) fn start(&self, table: Table) -> KeyBuilder {
         KeyBuilder::new().u32(self.group).u64(self.generation).u8(table as u8)
     }
 

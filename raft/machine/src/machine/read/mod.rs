@@ -30,10 +30,14 @@ pub use self::{
 pub use self::{due::Outlook, shards::Outbox};
 use super::{
     records::{Checkpoint, Clock, CompletionInfo, Dead, Done, Key, NamedQueue, Queue, Receipts, Record},
+    rows::Rows,
+    streams::Streams,
     tables::{Range, Table, Tables, parts, read_id},
     tick::removal,
 };
-use crate::command::{Consumer, Counters, Fence, LogTime, MessageId, QueueConfig, QueueId, QueueState};
+use crate::command::{
+    Consumer, Counters, Fence, LogTime, MessageId, QueueConfig, QueueId, QueueState, streams,
+};
 
 /// The state of one group.
 pub struct State<'a> {
@@ -216,6 +220,11 @@ impl<'a> State<'a> {
     /// Log time of the newest entry that was applied.
     pub fn log_time(&self) -> Result<LogTime> {
         Ok(self.record::<Clock>(&self.tables.clock())?.unwrap_or_default().now)
+    }
+
+    /// Runs operations on streams. Their writes are discarded.
+    pub fn streams(&self, batch: &streams::Batch) -> Result<streams::Outcomes> {
+        Ok(Streams::run(&mut Rows::new(self.reader), self.tables, self.now()?, batch)?.0)
     }
 
     /// The queue that has this name.
