@@ -61,6 +61,37 @@ def test_a_portal_that_robots_txt_has_shown_is_recognised_in_pages():
     assert len(json_lines(web.cluster("job", "items", "a").stdout)) == 60
 
 
+@pytest.mark.parametrize(("count", "sound_pages", "options"), [(1, 2, []), (2, 3, []), (1, 1, ["--per-host", 3, "--delay", "1ms"]), (1, 5, [])])
+def test_a_node_with_few_sites_that_falls_behind_a_portal_loses_no_page(count, sound_pages, options):
+    cluster, served, victims = Cluster(2), Counter(), []
+
+    def answer(request):
+        node = next(node for node in cluster.nodes if node.has_sent(request))
+        if not victims and served[node] >= sound_pages:
+            victims.append(node)
+        if node in victims:
+            return redirect(f"http://portal.example/?to={request.path}")
+        served[node] += request.path != "/robots.txt"
+        return truth(request)
+
+    site = Site(default=answer)
+    seeds = [site.url(host=f"site{number}.test") for number in range(count)]
+    cluster("job", "submit", "--name", "a", "--seed", *seeds, *LOCAL, "--rules", rule_file(TITLES), *(options or ["--delay", "100ms"]))
+    cluster("job", "wait", "a", "--strict")
+    assert victims and len(json_lines(cluster("job", "items", "a").stdout)) == 5 * count
+
+
+def test_a_site_s_own_redirects_to_other_sites_blame_no_node():
+    def answer(request):
+        return redirect(f"http://partner.example{request.path}") if request.path in ("/a/1", "/a/3") else truth(request)
+
+    cluster, site = Cluster(2), Site(default=answer)
+    cluster("job", "submit", "--name", "a", "--seed", *(site.url(host=f"site{number}.test") for number in range(2)), *LOCAL, "--rules", rule_file(TITLES))
+    cluster("job", "wait", "a", "--strict")
+    assert len(json_lines(cluster("job", "items", "a").stdout)) == 6
+    assert not cluster.json("cluster", "health")["problems"] and "unlike another node" not in cluster("job", "logs", "a").stdout
+
+
 @pytest.mark.parametrize("count", [2, 12])
 def test_a_node_that_joins_behind_a_portal_loses_no_page_of_the_hosts_that_it_takes_over(count):
     cluster, is_resumed, lies = Cluster(2), False, []

@@ -9,7 +9,7 @@ use crate::{model::evidence::Symptom, politeness::FetchResult};
 const MAX_DECLINE_MS: u64 = 8_000;
 
 /// Sites in a row with one answer, which is then more likely the network's than theirs.
-const FILTERED_SITES: usize = 3;
+pub(crate) const FILTERED_SITES: usize = 3;
 
 /// What a status says about the network between the node and the site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,7 @@
 //! Makes and answers [referrals](crate::schedule::doubts::referral).
 
+use std::collections::BTreeSet;
+
 use dolomedes_raft::command::rounds::Fingerprint;
 use url::Url;
 use xxhash_rust::xxh3::xxh3_64;
@@ -15,7 +17,7 @@ use crate::{
     schedule::{
         doubts::{
             Conclusion,
-            referral::{Gateway, Offer, Referral},
+            referral::{FILTERED_SITES, Gateway, Offer, Referral},
         },
         host::{Host, Robots},
         share::Share,
@@ -30,6 +32,9 @@ const ALONE_MS: u64 = 60_000;
 
 /// The hold of a host that is declined, so that it does not come back at once.
 const DECLINED_HOLD_MS: u64 = 200;
+
+/// The hosts whose sites are counted. A node may hold thousands.
+const MAX_COMPARED_HOSTS: usize = 32;
 
 impl HostScheduler {
     /// Enables referrals, for the node with this number.
@@ -53,8 +58,8 @@ impl HostScheduler {
     pub(super) fn review_robots_redirect(&mut self, id: HostId) {
         let Some(host) = self.hosts.get(&id) else { return };
         let Some(answer) = host.session.doubts.referrals.robots_answer else { return };
-        if let Ok(origin) = Url::parse(&String::from_utf8_lossy(&host.lease.key)) {
-            self.filter.on_blanket_answer(site_of(&origin), answer, None);
+        if let Some(site) = host.site() {
+            self.filter.on_blanket_answer(&site, answer, None);
         }
     }
 
@@ -106,10 +111,8 @@ impl HostScheduler {
         if !is_due || !self.refer(id, Symptom::Gateway, 0, now) {
             return false;
         }
-        if let Some(host) = self.hosts.get_mut(&id)
-            && let Some(referral) = &mut host.session.doubts.referrals.open
-        {
-            referral.is_excused |= gateway == Some(Gateway::MayFail);
+        if gateway == Some(Gateway::MayFail) {
+            self.excuse(id);
         }
         true
     }
@@ -251,7 +254,7 @@ impl HostScheduler {
         }
 
         self.has_content |= !answer.leaves_site;
-        if self.is_untried(id) && self.refer(id, Symptom::Filtered, answer.hash, now) {
+        if answer.leaves_site && self.refer_redirect(id, answer, now) {
             return true;
         }
         // A host's robots.txt may have been read before this node's network changed, or by another node.
@@ -259,12 +262,47 @@ impl HostScheduler {
         self.review_filter(id, url, answer, is_blanket, Some(evidence.page.into()), now)
     }
 
-    /// Whether nothing shows that this node gets through to the host: all its pages have redirected to other sites, it has not
-    /// asked for the host's robots.txt itself, and it is not the second node to try.
-    fn is_untried(&self, id: HostId) -> bool {
-        let Some(host) = self.hosts.get(&id) else { return false };
+    /// Has a second node check a host's first redirect to another site, unless other sites would show a portal.
+    fn refer_redirect(&mut self, id: HostId, answer: Answer, now: u64) -> bool {
+        let Some(host) = self.hosts.get(&id).filter(|_| self.may_refer(now)) else { return false };
         let referrals = &host.session.doubts.referrals;
-        let is_first = referrals.open.is_none() && referrals.loser.is_none();
-        self.limits.robots && !self.has_content && !host.has_own_robots && is_first
+        let is_first = referrals.open.as_ref().is_none_or(|open| Some(open.node) == self.node);
+        if !is_first || referrals.loser.is_some() {
+            return false;
+        }
+
+        // Nothing shows that this node gets through: all its pages have redirected, and another node has read the robots.txt.
+        if self.limits.robots && !self.has_content && !host.has_own_robots {
+            return self.refer(id, Symptom::Filtered, answer.hash, now);
+        }
+        if !self.has_few_sites() || !self.refer(id, Symptom::Filtered, answer.hash, now) {
+            return false;
+        }
+        // Most such redirects are the site's own, and the next node may start with another page.
+        self.excuse(id);
+        true
+    }
+
+    /// Whether this node has too few sites to notice that all give one answer.
+    fn has_few_sites(&self) -> bool {
+        let mut sites = BTreeSet::new();
+        for host in self.hosts.values().take(MAX_COMPARED_HOSTS) {
+            sites.extend(host.site());
+        }
+        sites.len() < FILTERED_SITES
+    }
+
+    fn excuse(&mut self, id: HostId) {
+        if let Some(host) = self.hosts.get_mut(&id)
+            && let Some(referral) = &mut host.session.doubts.referrals.open
+        {
+            referral.is_excused = true;
+        }
+    }
+}
+
+impl Host {
+    fn site(&self) -> Option<String> {
+        Some(site_of(&Url::parse(&String::from_utf8_lossy(&self.lease.key)).ok()?).to_owned())
     }
 }
