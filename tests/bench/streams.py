@@ -16,8 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "python"))
-from kit import Child, Cluster, cleanup, free_port, temporary_directory, use_binary  # noqa: E402
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+
+from kit import Child, Cluster, cleanup, free_port, temporary_directory, use_binary
 
 VALUE_BYTES = 256
 # More than the blocks of a compressor hold.

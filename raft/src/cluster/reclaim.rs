@@ -1,5 +1,5 @@
 //! Returns the disk space of deleted rows. RocksDB and the Raft log free space only as new writes arrive, so a node that
-//! goes quiet after a queue is drained, a job is deleted or a group has moved away would keep it.
+//! goes quiet after a queue is drained, a stream is trimmed, a job is deleted or a group has moved away would keep it.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -16,10 +16,11 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const QUIET_BYTES: u64 = 256 << 10;
 /// A smaller database is left alone.
 const MIN_BYTES: u64 = 8 << 20;
+const COUNTED_STREAMS: usize = 10_000;
 
 #[derive(Clone, Copy)]
 struct Usage {
-    /// Estimated rows of all queues.
+    /// Estimated rows of all queues and streams.
     rows: u64,
     /// Size of the database.
     bytes: u64,
@@ -87,7 +88,8 @@ async fn usage(shared: &Shared) -> Option<Usage> {
                     + counters.dead
                     + retained)
             };
-            state.queues()?.iter().map(of_queue).sum::<dolomedes_storage::Result<u64>>()
+            let of_queues = state.queues()?.iter().map(of_queue).sum::<dolomedes_storage::Result<u64>>()?;
+            Ok(of_queues + state.stream_entries(COUNTED_STREAMS)?)
         })
         .await?;
     }

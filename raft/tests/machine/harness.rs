@@ -157,7 +157,7 @@ pub(super) fn check(reader: &dyn Reader) {
     let state = State::new(reader, GROUP, GENERATION);
     let mut tables: BTreeMap<QueueId, Tables> = BTreeMap::new();
     for (row, _) in dump(reader, Family::State) {
-        if row.len() >= 21 && !matches!(row[12], 1 | 4 | 15 | 17..=36) {
+        if row.len() >= 21 && !matches!(row[12], 1 | 4 | 15 | 17..=36 | 46..) {
             let queue = u64::from_be_bytes(row[13..21].try_into().unwrap());
             tables.entry(queue).or_default().rows.entry(row[12]).or_default().push(row);
         }

@@ -13,4 +13,5 @@ mod redrive;
 mod scenarios;
 mod seen;
 mod shards;
+mod streams;
 mod transcripts;

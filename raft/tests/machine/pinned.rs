@@ -1,7 +1,7 @@
 //! Pins the bytes of every command, reply and row. Replicas of different releases must produce the same bytes from the same
 //! log, so a difference here breaks rolling upgrades. `PIN_NEW_BYTES=1` fills in a file that has no bytes yet.
 
-use std::{collections::BTreeSet, fmt::Write as _, fs};
+use std::{collections::BTreeSet, fmt::Write as _, fs, ops::RangeInclusive};
 
 use dolomedes_raft::codec::{decode_entry, decode_reply, encode_entry, encode_reply};
 use dolomedes_raft::command::Entry;
@@ -11,8 +11,8 @@ use super::{harness::dump, transcripts::Scenario};
 
 /// Bytes of group and generation, with which every key starts.
 const KEY_PREFIX: usize = 12;
-/// The highest table tag.
-const LAST_TABLE: u8 = 41;
+/// The tags of the tables that the scenarios fill.
+const TABLES: [RangeInclusive<u8>; 2] = [1..=41, 46..=53];
 /// The tag that all extension commands share. The extension's number follows it.
 const EXTENSION: u8 = 44;
 
@@ -96,5 +96,5 @@ fn every_command_reply_and_row_keeps_its_bytes() {
         (0..128).filter(|number| decode_entry(vec![1, 0, 1, EXTENSION, *number, 0].into()).is_ok());
     assert_eq!(covered.extensions, extensions.collect(), "{hint}");
     assert_eq!(covered.replies, known_tags(|tag| decode_reply(vec![1, tag].into())), "{hint}");
-    assert_eq!(covered.tables, (1..=LAST_TABLE).collect(), "{hint}");
+    assert_eq!(covered.tables, TABLES.into_iter().flatten().collect(), "{hint}");
 }

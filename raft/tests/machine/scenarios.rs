@@ -83,6 +83,7 @@ fn txn(words: Vec<&str>) -> Command {
 
 pub(super) fn command(word: &str, words: &mut Words<'_>) -> Command {
     match word {
+        "stream" => super::streams::command(words),
         "open" => Command::OpenSession { ttl_ms: words.number() },
         "alive" => Command::KeepAlive { sessions: words.rest().into_iter().map(number).collect() },
         "close" => Command::CloseSession { session: words.number() },

@@ -227,6 +227,13 @@ impl<'a> State<'a> {
         Ok(Streams::run(&mut Rows::new(self.reader), self.tables, self.now()?, batch)?.0)
     }
 
+    /// The entries of the first `limit` streams.
+    pub fn stream_entries(&self, limit: usize) -> Result<u64> {
+        let length =
+            |_: KeyReader<'_>, row: Vec<u8>| Ok(super::streams::decode::<streams::Stream>(&row)?.length);
+        Ok(self.list(self.tables.all(Table::Stream), limit, length)?.iter().sum())
+    }
+
     /// The queue that has this name.
     pub fn queue_by_name(&self, name: &str) -> Result<Option<QueueId>> {
         let found = self.record::<NamedQueue>(&self.tables.named(Table::Name, name))?;

@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, mem};
 use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
+pub(super) use self::store::decode;
 use super::{
     rows::{Order, Rows},
     tables::{Table, Tables, parts, under},

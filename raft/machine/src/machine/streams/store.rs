@@ -12,7 +12,7 @@ use crate::machine::{
 /// Up to this many rows are deleted one by one, because many deleted ranges slow every read.
 const FEW_ROWS: usize = 32;
 
-pub(super) fn decode<M: Message + Default>(value: &[u8]) -> Result<M> {
+pub(in crate::machine) fn decode<M: Message + Default>(value: &[u8]) -> Result<M> {
     const WHAT: &str = "stream record";
     open(WHAT, value)?;
     M::decode(&value[1..]).map_err(|error| Error::corrupt(WHAT, error.to_string()))
