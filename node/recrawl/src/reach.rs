@@ -28,6 +28,7 @@ pub(crate) enum Root {
 pub struct Roots {
     seeds: HashSet<u64>,
     reached: Reached,
+    keeps_seeds: bool,
     has_keys: bool,
     is_first_scan: bool,
     former_seeds: Vec<u64>,
@@ -35,13 +36,15 @@ pub struct Roots {
 }
 
 impl Roots {
-    /// `seeds` are the ids of this run's seeds and of the requests of `start`.
-    pub fn new(pass: &Pass<'_>, seeds: Vec<u64>) -> Self {
+    /// `seeds` are the ids of this run's seeds and of the requests of `start`. With `keeps_seeds`, so is every page that was
+    /// ever put as a seed.
+    pub fn new(pass: &Pass<'_>, seeds: Vec<u64>, keeps_seeds: bool) -> Self {
         let mut reached = Reached::new(MAX_LINKS);
         reached.add(seeds.clone(), Root::Seed);
         Self {
             seeds: seeds.into_iter().collect(),
             reached,
+            keeps_seeds,
             has_keys: pass.rules.has_keys(),
             is_first_scan: true,
             former_seeds: Vec::new(),
@@ -60,6 +63,7 @@ impl Roots {
             _ if !self.has_keys && links.is_empty() => {}
             _ if !self.has_keys => self.reached.add(vec![id], Root::Seed),
             Some(Origin::Robots) => self.reached.add(vec![id], Root::Seed),
+            Some(Origin::Seed) if self.keeps_seeds => self.reached.add(vec![id], Root::Seed),
             Some(Origin::Seed) | None => self.former_seeds.push(id),
             Some(_) => self.known.push(id),
         }

@@ -53,6 +53,18 @@ def test_seeds_come_from_a_stream(flags):
     wait_for("the new job's table", lambda: table_in(streams, user) == user.truth())
 
 
+def test_a_site_whose_seed_is_added_by_command_loses_its_withdrawn_items_too():
+    market, user = market_and_user()
+    oak, elm = market.seeds()
+    user.cluster("job", "submit", "--name", "shops", "--seed", oak, "--rules", user.rules, *user.flags, "--wait")
+    user("add-seeds", elm)
+    user("wait", "--strict")
+
+    del market.shops["elm"].prices["S1"]
+    user("refresh", "--wait", "--strict")
+    equal(user.tables(), user.truth())
+
+
 def test_each_change_is_delivered_once_through_failovers():
     market, user = market_and_user("--changes-to", "changes", nodes=3)
     user.night()

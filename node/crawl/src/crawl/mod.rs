@@ -469,6 +469,7 @@ async fn work_on(
             scope: config.job.scope,
             loss_round: history.loss_round,
             seeds: rules.seed_ids(config),
+            keeps_seeds: !embedded && history.retired.is_empty(),
             links: rules.clone(),
             extractor: extractor.clone(),
             reporter: stages.reporter.clone(),

@@ -56,6 +56,8 @@ pub(crate) struct Reconciler {
     pub loss_round: u64,
     /// See [`LinkRules::seed_ids`].
     pub seeds: HashSet<u64>,
+    /// Whether the seeds that were added later, which are not among those, still count. A job keeps its seeds until one is removed.
+    pub keeps_seeds: bool,
     /// Has the requests of `start`, which may change with the day.
     pub links: Arc<LinkRules>,
     pub extractor: Arc<Extractor>,

@@ -174,7 +174,7 @@ impl Scanner<'_> {
 
     /// `None` if there are too many pages and items.
     async fn census(&self, has_ended: bool) -> anyhow::Result<Option<Census>> {
-        let mut roots = Roots::new(self.pass, self.own.seeds_and_starts());
+        let mut roots = Roots::new(self.pass, self.own.seeds_and_starts(), self.own.keeps_seeds);
         loop {
             if !self.scan_pages(|_, entry| roots.add(entry)).await? {
                 return Ok(None);
