@@ -71,12 +71,12 @@ fn on_stream(arguments: &mut Arguments<'_>) -> Result<Op> {
 }
 
 fn on_group(arguments: &mut Arguments<'_>) -> Result<Op> {
-    Ok(Op { key: arguments.key()?, group: arguments.name()?, ..Op::default() })
+    Ok(Op { key: arguments.key()?, group: Some(arguments.name()?), ..Op::default() })
 }
 
 fn on_consumer(arguments: &mut Arguments<'_>) -> Result<Op> {
     let op = on_group(arguments)?;
-    Ok(Op { consumer: arguments.name()?, ..op })
+    Ok(Op { consumer: Some(arguments.name()?), ..op })
 }
 
 fn keys(arguments: &mut Arguments<'_>, count: usize) -> Result<Vec<Bytes>> {
@@ -200,11 +200,13 @@ impl Trimming {
             (Some(trim), limit) if trim.is_approximate => {
                 Ok(Some(Trim { limit: Some(unlimited(limit.unwrap_or(TRIM_LIMIT))), ..trim }))
             }
-            (trim, None) => Ok(trim),
-            (None, Some(1..)) => {
+            (trim, None) | (trim @ None, Some(0)) => Ok(trim),
+            (None, Some(_)) => {
                 Err("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy".into())
             }
-            (_, Some(_)) => Err("ERR syntax error, LIMIT cannot be used without the special ~ option".into()),
+            (Some(_), Some(_)) => {
+                Err("ERR syntax error, LIMIT cannot be used without the special ~ option".into())
+            }
         }
     }
 }
@@ -283,7 +285,11 @@ pub(crate) fn xread<const OF_GROUP: bool>(arguments: &mut Arguments<'_>) -> Resu
         } else if arguments.option("count") {
             deliver.count = unlimited(arguments.count(NOT_A_NUMBER)?);
         } else if arguments.len() > 2 && arguments.flag("group") {
-            reader = Some(Op { group: arguments.name()?, consumer: arguments.name()?, ..Op::default() });
+            reader = Some(Op {
+                group: Some(arguments.name()?),
+                consumer: Some(arguments.name()?),
+                ..Op::default()
+            });
             OF_GROUP.then_some(()).ok_or_else(|| only_in_group("GROUP"))?;
         } else if arguments.flag("noack") {
             deliver.no_ack = true;
@@ -391,7 +397,7 @@ pub(crate) fn xpending(arguments: &mut Arguments<'_>) -> Result<Request> {
     };
     list.of_consumer = arguments.len() > 0;
     if list.of_consumer {
-        op.consumer = arguments.name()?;
+        op.consumer = Some(arguments.name()?);
     }
     one(op, Action::ListPending(list), Shape::Pending)
 }

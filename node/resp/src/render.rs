@@ -22,9 +22,12 @@ fn id(id: Id) -> Frame {
 /// The error of an operation, unless its fault is an ordinary result of the request.
 fn error(shape: &Shape, op: &Op, outcome: &Outcome) -> Option<Error> {
     use Shape::*;
-    let (key, group) = (String::from_utf8_lossy(&op.key), String::from_utf8_lossy(&op.group));
+    if outcome.fault() == Fault::None && outcome.cut_at.is_none() {
+        return None;
+    }
+    let (key, group) = (String::from_utf8_lossy(&op.key), String::from_utf8_lossy(op.group()));
     Some(match (outcome.fault(), shape) {
-        (Fault::None, Range { .. } | Pending) if outcome.cut_at.is_some() => TOO_LARGE.into(),
+        (Fault::None, Range { .. } | Pending) => TOO_LARGE.into(),
         (Fault::None | Fault::OtherMark | Fault::Skipped, _) => return None,
         (Fault::TooLarge, _) => TOO_LARGE.into(),
         (Fault::GroupExists, _) => "BUSYGROUP Consumer Group name already exists".into(),

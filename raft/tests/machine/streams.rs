@@ -30,7 +30,7 @@ fn ids(words: &mut Words<'_>) -> Vec<Id> {
 
 pub(super) fn command(words: &mut Words<'_>) -> Command {
     let wall_ms = words.option("wall").map_or(0, number);
-    let [group, consumer] = ["group", "consumer"].map(|name| words.option(name).map_or_default(owned));
+    let [group, consumer] = ["group", "consumer"].map(|name| words.option(name).map(owned));
     let all = Range { is_reverse: words.flag("reverse"), ..Range::first(9) };
     let (key, verb) = (owned(words.next()), words.next());
     let actions = match verb {

@@ -97,10 +97,11 @@ pub struct Batch {
 pub struct Op {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub group: Bytes,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub consumer: Bytes,
+    /// Optional, because prost compares a plain field with the empty string, and with AVX-512 that costs more than all the rest.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub group: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub consumer: Option<Bytes>,
     /// It is atomic with the operation before it.
     #[prost(bool, tag = "4")]
     pub is_joined: bool,

@@ -130,10 +130,10 @@ impl Streams<'_, '_> {
     }
 
     pub(super) fn apply_to_group(&mut self, op: &Op, action: &Action) -> Result<Outcome> {
-        let row = self.group_row(&op.group);
+        let row = self.group_row(op.group());
         let Some(stored) = self.load::<Group>(&row)? else { return Ok(Fault::NoGroup.into()) };
         let mut open = OpenGroup { state: stored, consumers: BTreeMap::new() };
-        let (group, consumer) = (&mut open, &op.consumer);
+        let (group, consumer) = (&mut open, &op.consumer.clone().unwrap_or_default());
         let outcome = match action {
             Action::Deliver(deliver) => self.deliver(group, consumer, *deliver)?,
             Action::Redeliver(range) => self.redeliver(group, consumer, *range)?,
@@ -146,7 +146,9 @@ impl Streams<'_, '_> {
                 list.range,
                 list.min_idle_ms,
             )?,
-            Action::DescribeGroup(()) => self.describe_group(op.group.clone(), &stored)?,
+            Action::DescribeGroup(()) => {
+                self.describe_group(op.group.clone().unwrap_or_default(), &stored)?
+            }
             Action::MoveGroup(position) => {
                 group.state.last_delivered = position.after.unwrap_or(self.open.state.last);
                 group.state.entries_read = position.entries_read;

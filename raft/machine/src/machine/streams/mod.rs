@@ -123,7 +123,7 @@ impl<'r, 'a> Streams<'r, 'a> {
                 Ok(Outcome { id: self.open.state.last, ..Outcome::counted(self.open.state.length) })
             }
             Action::Range(range) => self.range(*range),
-            Action::CreateGroup(position) => self.create_group(&op.group, position),
+            Action::CreateGroup(position) => self.create_group(op.group(), position),
             Action::Describe(()) => self.describe(),
             Action::ListGroups(()) => self.list_groups(None),
             Action::DescribeFully(count) => self.list_groups(Some(*count)),

@@ -28,7 +28,7 @@ const RECOUNT: Duration = Duration::from_secs(5);
 const SHORTFALL: u128 = 1;
 
 fn op(job: &str, key: Bytes, action: Action) -> Op {
-    Op { group: queue_name(job).into(), consumer: "dolomedes".into(), ..Op::new(key, action) }
+    Op { group: Some(queue_name(job).into()), consumer: Some("dolomedes".into()), ..Op::new(key, action) }
 }
 
 /// Deletes the group of a job, so that a new one of its name starts at the beginning.
