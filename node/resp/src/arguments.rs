@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use dolomedes_raft::command::streams::{Id, KEY_BYTES, NAME_BYTES};
+use dolomedes_raft::command::streams::Id;
 
 /// An error reply, which starts with its code.
 pub(crate) type Error = Cow<'static, str>;
@@ -54,21 +54,8 @@ impl<'a> Arguments<'a> {
         if self.0.is_empty() { Ok(()) } else { Err(SYNTAX) }
     }
 
-    pub(crate) fn key(&mut self) -> Result<Bytes> {
-        self.bounded("key", KEY_BYTES)
-    }
-
-    /// That of a group or a consumer.
-    pub(crate) fn name(&mut self) -> Result<Bytes> {
-        self.bounded("name", NAME_BYTES)
-    }
-
-    fn bounded(&mut self, what: &str, limit: usize) -> Result<Bytes> {
-        let word = self.next()?;
-        if word.len() > limit {
-            return Err(format!("ERR a {what} has at most {limit} bytes; use a shorter one").into());
-        }
-        Ok(word.clone())
+    pub(crate) fn word(&mut self) -> Result<Bytes> {
+        self.next().cloned()
     }
 
     /// Only the plain form of a number counts, without a plus sign or leading zeros.

@@ -34,8 +34,8 @@ pub(crate) enum Run {
 
 const ANYBODY: &[Role] = &[];
 const ANY_ROLE: &[Role] = &[Produce, Consume, Coordinate, Read];
-const INSPECT: &[Role] = &[Produce, Consume, Read];
-const READ: &[Role] = &[Consume, Read];
+const INSPECT: &[Role] = &[Read, Produce, Consume];
+const READ: &[Role] = &[Read, Consume];
 
 const fn streams(
     name: &'static str,

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_netproto::admission::{Caller, Pass};
-use dolomedes_raft::command::streams::{Action, ENTRY_BYTES};
+use dolomedes_raft::command::streams::{Action, ENTRY_BYTES, KEY_BYTES, NAME_BYTES, decode_fields};
 use dolomedes_server::{
     api::{Api, Denial},
     service::{
@@ -36,6 +36,7 @@ const MAX_REQUEST_BYTES: usize = ENTRY_BYTES + (256 << 10);
 const MAX_ANONYMOUS_BYTES: usize = 16 << 10;
 /// How long a client gets to read the error that ends its connection.
 const LINGER: Duration = Duration::from_secs(2);
+const ENTRY_TOO_LARGE: &str = "ERR the request is too large; an entry has at most 1 MiB of fields and values";
 const NO_TOKEN: &str = "NOAUTH Authentication required.";
 /// The least that a command counts in a transaction.
 const QUEUED_BYTES: usize = 32;
@@ -122,24 +123,28 @@ impl<R: AsyncRead + Unpin> Connection<'_, R> {
     }
 
     async fn serve_requests(&mut self) -> Result<std::convert::Infallible, Close> {
-        if self.shared.api.authority.is_none() {
+        if !self.shared.api.is_secure() {
             self.admit(Role::Admin)?;
         }
         loop {
             let limit = if self.role.is_some() { MAX_REQUEST_BYTES } else { MAX_ANONYMOUS_BYTES };
             let requests = self.shared.stopping.run_until_cancelled(self.input.requests(limit)).await;
-            let requests = requests.unwrap_or(Err(End::Closed)).map_err(|end| {
-                Close(match end {
-                    End::Closed => None,
-                    End::Malformed => Some(
-                        "ERR Protocol error: expected an array of bulk strings, each of at most 1 MiB".into(),
-                    ),
-                    End::TooLarge if self.role.is_none() => Some(NO_TOKEN.into()),
-                    End::TooLarge => Some(
-                        "ERR Protocol error: the request is too large; an entry has at most 1 MiB".into(),
-                    ),
-                })
-            })?;
+            let requests = match requests.unwrap_or(Err(End::Closed)) {
+                Ok(requests) => requests,
+                Err(End::TooLarge) if self.role.is_some() => {
+                    // The connection stays open, or a client would repeat its whole pipeline.
+                    let error = self.refuse(ENTRY_TOO_LARGE.into());
+                    self.reply(Err(error));
+                    self.output.send(&mut self.session.replies).await;
+                    self.input.skip_request().await.map_err(|_| Close(None))?;
+                    continue;
+                }
+                Err(End::TooLarge) => return Err(Close(Some(NO_TOKEN.into()))),
+                Err(End::Malformed) => {
+                    return Err(Close(Some("ERR Protocol error: expected an array of bulk strings".into())));
+                }
+                Err(End::Closed) => return Err(Close(None)),
+            };
 
             self.check_token().await?;
             for words in requests {
@@ -246,20 +251,30 @@ impl<R: AsyncRead + Unpin> Connection<'_, R> {
         error
     }
 
+    /// Redis has none of these limits, so a transaction that meets one is refused as a whole.
     fn check_room(&self, request: Request) -> Result<Request> {
-        if let [op] = &request.ops[..] {
-            let adds = matches!(op.action, Some(Action::Add(_)));
-            if adds && let Some(shortage) = self.shared.api.supervisor.disk_shortage() {
-                return Err(format!("OOM {shortage}, or trim streams").into());
+        for op in &request.ops {
+            if op.key.len() > KEY_BYTES {
+                return Err(format!("ERR a key has at most {KEY_BYTES} bytes; use a shorter one").into());
             }
-            if adds {
-                return Ok(request);
+            if op.group().len().max(op.consumer().len()) > NAME_BYTES {
+                return Err(format!("ERR a name has at most {NAME_BYTES} bytes; use a shorter one").into());
             }
         }
-        if weight(&request.ops) > MAX_CALL_BYTES {
-            return Err("ERR the command is too large; split it".into());
+
+        let Some(Action::Add(add)) = request.ops.first().and_then(|op| op.action.as_ref()) else {
+            let fits = weight(&request.ops) <= MAX_CALL_BYTES;
+            return if fits { Ok(request) } else { Err("ERR the command is too large; split it".into()) };
+        };
+        // The lengths of the fields do not count.
+        let bytes = || decode_fields(&add.fields).unwrap_or_default().iter().map(Bytes::len).sum::<usize>();
+        if add.fields.len() > ENTRY_BYTES && bytes() > ENTRY_BYTES {
+            return Err(ENTRY_TOO_LARGE.into());
         }
-        Ok(request)
+        match self.shared.api.supervisor.disk_shortage() {
+            Some(shortage) => Err(format!("OOM {shortage}, or trim streams").into()),
+            None => Ok(request),
+        }
     }
 
     fn queue(&mut self, bytes: usize, command: Queued) -> Result<Frame> {

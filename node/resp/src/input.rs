@@ -1,6 +1,6 @@
 //! Reads a client's requests, as many at a time as it has sent.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use resp_rs::{
     ParseError,
@@ -13,6 +13,7 @@ use crate::memory::{Account, Held};
 const FIRST_READ_BYTES: usize = 4 << 10;
 /// Requests that have already arrived are taken up to this size.
 const BATCH_BYTES: usize = 256 << 10;
+const HEADER_BYTES: usize = 32;
 const INLINE_BYTES: usize = 16 << 10;
 /// Parsed requests take about this multiple of their size.
 const EXPANSION: usize = 4;
@@ -77,6 +78,34 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
+    /// Drops the request that was too large, without holding it.
+    pub(crate) async fn skip_request(&mut self) -> Result<(), End> {
+        for _ in 0..self.skip_header().await? {
+            let mut left = self.skip_header().await?.saturating_add(2);
+            while left > self.buffer.len() {
+                left -= self.buffer.len();
+                self.buffer.clear();
+                self.buffer.reserve(left.min(BATCH_BYTES));
+                self.read().await?;
+            }
+            self.buffer.advance(left);
+        }
+        Ok(())
+    }
+
+    async fn skip_header(&mut self) -> Result<usize, End> {
+        loop {
+            if let Some((length, end)) = header(&self.buffer, 0) {
+                self.buffer.advance(end);
+                return Ok(length);
+            }
+            if self.buffer.len() > HEADER_BYTES {
+                return Err(End::Malformed);
+            }
+            self.read().await?;
+        }
+    }
+
     /// Completes when the client has left, and keeps what it sends until then.
     pub(crate) async fn closed(&mut self) {
         while self.buffer.len() < BATCH_BYTES {
@@ -138,19 +167,20 @@ fn inline(input: &Bytes) -> Result<Next, End> {
     Ok(Next::Request(words.map(|word| input.slice_ref(word)).collect(), input.slice(end + 1..)))
 }
 
+/// The length that the line at `at` gives, and the end of that line.
+fn header(input: &[u8], at: usize) -> Option<(usize, usize)> {
+    let line = input.get(at..)?.split_inclusive(|byte| *byte == b'\n').next()?;
+    let length = str::from_utf8(line.get(1..)?.strip_suffix(b"\r\n")?).ok()?.parse().ok()?;
+    Some((length, at + line.len()))
+}
+
 /// The size of an incomplete request, as far as the lengths in it tell.
 fn announced(input: &[u8]) -> usize {
     const EMPTY_WORD: usize = b"$0\r\n\r\n".len();
-    let header = |at: usize| {
-        let line = input.get(at..)?.split_inclusive(|byte| *byte == b'\n').next()?;
-        let length: usize = str::from_utf8(line.get(1..)?.strip_suffix(b"\r\n")?).ok()?.parse().ok()?;
-        Some((length, at + line.len()))
-    };
-
-    let Some((mut words, mut at)) = header(0) else { return 0 };
+    let Some((mut words, mut at)) = header(input, 0) else { return 0 };
     while words > 0
         && input.get(at) == Some(&b'$')
-        && let Some((length, start)) = header(at)
+        && let Some((length, start)) = header(input, at)
     {
         at = start.saturating_add(length).saturating_add(2);
         words -= 1;

@@ -18,10 +18,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_netproto::admission::{Listener, STALL_TIMEOUT, Seats};
 use dolomedes_options::Usage;
-use dolomedes_server::{
-    api::Api,
-    keys::ports::{HostCertificate, watch_files},
-};
+use dolomedes_server::{api::Api, keys::ports::watch_files};
 use tokio::{net::TcpListener, sync::watch, time::timeout};
 use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::TlsAcceptor;
@@ -33,6 +30,8 @@ const HEADING: &str = "Redis Streams";
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node that stops waits for the commands in progress.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Tls = watch::Receiver<TlsAcceptor>;
 
 /// The options of the port.
 #[derive(Args)]
@@ -52,7 +51,7 @@ pub struct RedisArgs {
 pub struct Port {
     address: String,
     socket: TcpListener,
-    files: Option<watch::Receiver<TlsAcceptor>>,
+    files: Option<Tls>,
 }
 
 /// The port while it is served.
@@ -89,10 +88,7 @@ impl Port {
 
     /// Serves the node that is advertised at `advertise`.
     pub fn serve(self, api: Api, advertise: &str) -> Serving {
-        let issued = api
-            .authority
-            .clone()
-            .map(|authority| HostCertificate::new(authority, &[&self.address, advertise]));
+        let issued = api.host_certificate(&[&self.address, advertise]);
         let (stopping, connections) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(Shared { api, memory: Memory::default(), stopping: stopping.clone() });
         let accepting = self.accept(shared, issued, connections.clone());
@@ -100,26 +96,17 @@ impl Port {
         Serving { stopping, connections }
     }
 
-    async fn accept(self, shared: Arc<Shared>, issued: Option<HostCertificate>, connections: TaskTracker) {
+    async fn accept(
+        self,
+        shared: Arc<Shared>,
+        issued: impl Future<Output = Option<Tls>>,
+        connections: TaskTracker,
+    ) {
+        let tls = if self.files.is_some() { self.files } else { issued.await };
         let mut listener = Listener::new(self.socket, Seats::of_process());
-        let mut has_warned = false;
         for id in 1..=u64::MAX {
             let (stream, _, pass) = listener.accept().await;
-            let acceptor = match (&self.files, &issued) {
-                (Some(files), _) => Some(files.borrow().clone()),
-                (None, Some(issued)) => match issued.acceptor() {
-                    Ok(acceptor) => Some(acceptor),
-                    Err(_) if std::mem::replace(&mut has_warned, true) => continue,
-                    Err(error) => {
-                        tracing::warn!(
-                            "the Redis port has no certificate: {error:#}; if that lasts, pass --redis-cert"
-                        );
-                        continue;
-                    }
-                },
-                (None, None) => None,
-            };
-
+            let acceptor = tls.as_ref().map(|tls| tls.borrow().clone());
             let mut stream = TimeoutStream::new(stream);
             stream.set_write_timeout(Some(STALL_TIMEOUT));
             let (stream, shared) = (Box::pin(stream), shared.clone());

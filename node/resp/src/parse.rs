@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dolomedes_raft::command::streams::{
-    Action, Add, AutoClaim, Claim, Deliver, ENTRY_BYTES, Ids, ListPending, Op, Position, Range, Scan, Trim,
-    encode_fields,
+    Action, Add, AutoClaim, Claim, Deliver, Ids, ListPending, Op, Position, Range, Scan, Trim, encode_fields,
 };
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -67,23 +66,23 @@ fn joined(mut ops: Vec<Op>, shape: Shape) -> Result<Request> {
 }
 
 fn on_stream(arguments: &mut Arguments<'_>) -> Result<Op> {
-    Ok(Op { key: arguments.key()?, ..Op::default() })
+    Ok(Op { key: arguments.word()?, ..Op::default() })
 }
 
 fn on_group(arguments: &mut Arguments<'_>) -> Result<Op> {
-    Ok(Op { key: arguments.key()?, group: Some(arguments.name()?), ..Op::default() })
+    Ok(Op { key: arguments.word()?, group: Some(arguments.word()?), ..Op::default() })
 }
 
 fn on_consumer(arguments: &mut Arguments<'_>) -> Result<Op> {
     let op = on_group(arguments)?;
-    Ok(Op { consumer: Some(arguments.name()?), ..op })
+    Ok(Op { consumer: Some(arguments.word()?), ..op })
 }
 
 fn keys(arguments: &mut Arguments<'_>, count: usize) -> Result<Vec<Bytes>> {
     if count > MAX_KEYS {
         return Err(format!("ERR a command has at most {MAX_KEYS} keys; split it").into());
     }
-    (0..count).map(|_| arguments.key()).collect()
+    (0..count).map(|_| arguments.word()).collect()
 }
 
 fn on_each_key(arguments: &mut Arguments<'_>, action: &Action, shape: Shape) -> Result<Request> {
@@ -233,11 +232,6 @@ pub(crate) fn xadd(arguments: &mut Arguments<'_>) -> Result<Request> {
     if (add.ms, add.sequence) == (Some(0), Some(0)) {
         return Err("ERR The ID specified in XADD must be greater than 0-0".into());
     }
-    if parts.iter().map(Bytes::len).sum::<usize>() > ENTRY_BYTES {
-        return Err(
-            "ERR the fields and values of an entry have at most 1 MiB; store large values elsewhere".into()
-        );
-    }
     add.fields = encode_fields(parts);
     one(op, Action::Add(add), Shape::Added)
 }
@@ -286,8 +280,8 @@ pub(crate) fn xread<const OF_GROUP: bool>(arguments: &mut Arguments<'_>) -> Resu
             deliver.count = unlimited(arguments.count(NOT_A_NUMBER)?);
         } else if arguments.len() > 2 && arguments.flag("group") {
             reader = Some(Op {
-                group: Some(arguments.name()?),
-                consumer: Some(arguments.name()?),
+                group: Some(arguments.word()?),
+                consumer: Some(arguments.word()?),
                 ..Op::default()
             });
             OF_GROUP.then_some(()).ok_or_else(|| only_in_group("GROUP"))?;
@@ -397,7 +391,7 @@ pub(crate) fn xpending(arguments: &mut Arguments<'_>) -> Result<Request> {
     };
     list.of_consumer = arguments.len() > 0;
     if list.of_consumer {
-        op.consumer = Some(arguments.name()?);
+        op.consumer = Some(arguments.word()?);
     }
     one(op, Action::ListPending(list), Shape::Pending)
 }

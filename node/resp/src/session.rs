@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dolomedes_raft::command::streams::NAME_BYTES;
 use resp_rs::resp3::Frame;
 
 use crate::{
@@ -76,12 +77,15 @@ impl Session {
 }
 
 fn client_name(arguments: &mut Arguments<'_>) -> Result<Bytes> {
-    let name = arguments.name()?;
+    let name = arguments.next()?;
+    if name.len() > NAME_BYTES {
+        return Err(format!("ERR a name has at most {NAME_BYTES} bytes; use a shorter one").into());
+    }
     if !name.iter().all(u8::is_ascii_graphic) {
         return Err("ERR Client names cannot contain spaces, newlines or special characters.".into());
     }
     // A slice would keep the buffer of its requests alive.
-    Ok(Bytes::copy_from_slice(&name))
+    Ok(Bytes::copy_from_slice(name))
 }
 
 pub(crate) fn ping(_: &mut Session, arguments: &mut Arguments<'_>) -> Result<Frame> {

@@ -75,14 +75,27 @@ def test_what_is_too_large_is_refused_without_effect():
         transaction.xadd("s", {"v": "x" * (MIB - 1)})
     with pytest.raises(redis.ResponseError, match="2 MiB"):
         transaction.execute()
+    for key, size in [("s", MIB), ("s", 3 * MIB), ("k" * 2000, 1)]:
+        with pytest.raises(redis.ResponseError, match="at most"):
+            streams.pipeline().xadd("s", {"v": 1}).xadd(key, {"v": "x" * size}).execute()
     with pytest.raises(redis.ResponseError, match="unknown command 'SET'"):
         streams.pipeline().xadd("s", {"v": 1}).set("a", 1).execute()
 
     wire.socket.sendall(b"*5\r\n$4\r\nXADD\r\n$1\r\ns\r\n$1\r\n*\r\n$1\r\nv\r\n$100000000\r\n")
-    equal((b"too large" in wire.read(), wire.read()), (True, b""))
+    assert b"too large" in wire.read()
     page = Wire(port_of(node))
     page.socket.sendall(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\n" + encode("XADD", "s", "*", "v", 1))
     equal((page.read(), streams.exists("s")), (b"", 0))
+
+
+@pytest.mark.parametrize("large", [{"v": "x" * 3 * MIB}, {"v": "x" * MIB}, dict.fromkeys(range(200_000), "")])
+def test_a_pipeline_goes_on_after_a_request_that_is_too_large(large):
+    """With its default retries, redis-py would repeat the pipeline if the connection were closed."""
+    with redis.Redis("127.0.0.1", port_of(lone_node())) as streams:
+        pipeline = streams.pipeline(transaction=False).xadd("s", {"v": 1}).xadd("s", large).xadd("s", {"v": 2})
+        first, error, last = pipeline.execute(raise_on_error=False)
+        assert "too large" in str(error)
+        equal([id for id, _ in streams.xrange("s")], [first, last])
 
 
 def test_a_nearly_full_disk_takes_no_more_entries():
@@ -123,14 +136,13 @@ def test_a_scan_gives_every_key_once():
 
 
 def test_a_secure_port_has_tls_and_roles():
-    cluster = Cluster(2, REDIS, tls=True, bootstrap=["--groups", 1])
+    cluster = Cluster(2, REDIS, tls=True, bootstrap=["--groups", 1, "--voters", 1])
     first, second = cluster.nodes
     tls = {"ssl": True, "ssl_ca_certs": str(first.data / "tls/ca.pem"), "ssl_check_hostname": True}
 
     def token(role):
         return cluster("cluster", "token", "create", "--role", role).stdout.strip()
 
-    wait_for("the CA's key", (second.data / "tls/ca-key.pem").exists)
     producer, consumer = client(first, password=token("produce"), **tls), client(second, password=token("consume"), protocol=3, **tls)
     id = producer.xadd("s", {"v": "secret"})
     consumer.xgroup_create("s", "g", 0)
@@ -152,6 +164,17 @@ def test_a_secure_port_has_tls_and_roles():
 
     cluster("cluster", "token", "revoke", producer.get_connection_kwargs()["password"])
     wait_for("the revocation", is_refused)
+    assert not (second.data / "tls/ca-key.pem").exists()
+
+    def trusts_the_new_ca(node):
+        try:
+            return client(node, password=reader, **tls).xlen("s")
+        except redis.ConnectionError:
+            return False
+
+    cluster("cluster", "rotate-ca")
+    reader = token("read")
+    wait_for("new certificates", lambda: all(map(trusts_the_new_ca, cluster.nodes)))
 
 
 def test_the_port_is_closed_unless_asked_for_and_safe():

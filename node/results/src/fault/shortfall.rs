@@ -209,7 +209,9 @@ impl Kind {
             Self::Stale => "no option is needed, because this host's pages are now downloaded in full",
             Self::Rule | Self::Field => "check the rule on this page with `dolomedes rules try`",
             Self::Download => "see the items' `errors`",
-            Self::Seeds => "correct or remove those lines, and run the same command again",
+            Self::Seeds => {
+                "correct or remove such lines of a file and run the same command again, or drop such entries of a stream with XACK"
+            }
             Self::Sink => "see `rejected/` in the output for the records and the reasons",
             Self::Listing => {
                 "wait for the site, or check the rule with `dolomedes rules try` (`expect.page` says what a valid page has)"

@@ -3,6 +3,7 @@
 
 mod certificates;
 mod driver;
+mod hosts;
 mod record;
 
 use std::sync::Arc;

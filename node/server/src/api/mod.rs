@@ -62,7 +62,7 @@ pub struct Api {
     wakes: Arc<Wakes>,
     notices: Arc<jobs::notices::Work>,
     /// The cluster's CA; `None` in an insecure cluster.
-    pub authority: Option<Arc<Authority>>,
+    authority: Option<Arc<Authority>>,
     tokens: Option<Arc<Tokens>>,
     bridges: Arc<jobs::streams::Problems>,
 }
@@ -123,6 +123,11 @@ impl Api {
             tokens,
             bridges,
         })
+    }
+
+    /// Whether callers need a token.
+    pub fn is_secure(&self) -> bool {
+        self.tokens.is_some()
     }
 
     /// The role of a caller with this access token. In an insecure cluster, everybody is an administrator.

@@ -9,13 +9,9 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow, ensure};
-use dolomedes_netproto::peer::identity::NodeIdentity;
-use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-
-use super::Authority;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -46,41 +42,19 @@ pub fn watch_files(
     Ok(current)
 }
 
-/// A certificate from the cluster's CA for the names of this node. It follows a rotation of that CA.
-pub struct HostCertificate {
-    authority: Arc<Authority>,
-    hosts: Vec<String>,
-    /// With the trusted CAs for which it was issued.
-    current: Mutex<Option<(String, TlsAcceptor)>>,
+/// The hosts of these addresses, this machine's name and loopback.
+pub(crate) fn host_names(addresses: &[&str]) -> Vec<String> {
+    let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let given =
+        addresses.iter().filter_map(|address| Some(address.rsplit_once(':')?.0.trim_matches(['[', ']'])));
+    let hosts = given.chain([machine.trim(), "localhost", "127.0.0.1", "::1"]);
+    hosts.filter(|host| !host.is_empty() && host.is_ascii()).map(str::to_owned).collect()
 }
 
-impl HostCertificate {
-    /// For the hosts of these addresses, this machine's name and loopback.
-    pub fn new(authority: Arc<Authority>, addresses: &[&str]) -> Self {
-        let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let given =
-            addresses.iter().filter_map(|address| Some(address.rsplit_once(':')?.0.trim_matches(['[', ']'])));
-        let hosts = given.chain([machine.trim(), "localhost", "127.0.0.1", "::1"]);
-        let hosts = hosts.filter(|host| !host.is_empty() && host.is_ascii());
-        Self { authority, hosts: hosts.map(str::to_owned).collect(), current: Mutex::default() }
-    }
-
-    /// Fails while this node lacks the key of the CA, which only the members of group 0 get.
-    pub fn acceptor(&self) -> anyhow::Result<TlsAcceptor> {
-        let trusted = self.authority.trusted();
-        let mut current = self.current.lock();
-        if let Some((_, acceptor)) = current.as_ref().filter(|(issued_for, _)| *issued_for == trusted) {
-            return Ok(acceptor.clone());
-        }
-
-        let ca =
-            self.authority.signer(&trusted).context("this node does not have the key of the cluster's CA")?;
-        let NodeIdentity { certificate, key } = ca.issue_for_hosts(&self.hosts)?;
-        let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes())?];
-        let acceptor = acceptor(chain, PrivateKeyDer::from_pem_slice(key.as_bytes())?)?;
-        *current = Some((trusted, acceptor.clone()));
-        Ok(acceptor)
-    }
+/// For a certificate and its key, both PEM.
+pub(crate) fn issued(certificate: &str, key: &str) -> anyhow::Result<TlsAcceptor> {
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes())?];
+    acceptor(chain, PrivateKeyDer::from_pem_slice(key.as_bytes())?)
 }
 
 fn acceptor(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> anyhow::Result<TlsAcceptor> {

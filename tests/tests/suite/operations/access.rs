@@ -18,7 +18,7 @@ use super::ok;
 use crate::cluster::runtime;
 
 const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal \
-    GetCa RotateCa SyncCredentials GetCredentials GetCaKey HandOver Receive SetPlacement Evacuate UpdateCopies";
+    GetCa RotateCa SyncCredentials GetCredentials GetCaKey CertifyHosts HandOver Receive SetPlacement Evacuate UpdateCopies";
 const READ_ONLY: &str = "DescribeJob DescribeNodes Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
     ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListTimes ListShortfalls Why SearchNode \

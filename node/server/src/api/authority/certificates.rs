@@ -54,6 +54,15 @@ impl Certificates for AuthorityService {
         let ca = ca.ok_or_else(|| Status::unavailable("it does not have the key either"))?;
         Ok(Response::new(v1::GetCaKeyReply { key: ca.key().to_owned() }))
     }
+
+    async fn certify_hosts(
+        &self,
+        request: Request<v1::CertifyHostsRequest>,
+    ) -> Answer<v1::CertifyHostsReply> {
+        let (rotation, key) = (self.rotation()?, caller_key(&request)?);
+        enrolled_with(&View::read_local(&rotation.meta()?, &rotation.authority).await?, &key)?;
+        super::hosts::issue(&rotation.authority, request.get_ref()).map(Response::new)
+    }
 }
 
 fn caller_key<T>(request: &Request<T>) -> Result<Vec<u8>, Status> {

@@ -100,7 +100,7 @@ impl Reader<'_> {
         for (index, entry) in (0..).zip(entries) {
             match rejected.iter().find(|seed| seed.index == index) {
                 Some(seed) => {
-                    tracing::warn!(job = self.bridge.job, entry = %entry.id, "not a seed: {}", seed.reason)
+                    tracing::warn!(job = self.bridge.job, entry = %entry.id, "the entry has no usable field `url`: {}", seed.reason)
                 }
                 None => ids.push(entry.id),
             }
@@ -117,9 +117,7 @@ impl Reader<'_> {
         }
 
         let first = ids.first().copied().unwrap_or_default();
-        let text = format!(
-            "{count} entries of --seeds-from have no usable `url`, such as {first}; drop them with XACK"
-        );
+        let text = format!("{count} entries of --seeds-from have no usable `url`, such as {first}");
         let (group, queue) = self.bridge.id;
         let shortfall = Kind::Seeds.at("", &text);
         let set = SetShortfall { queue, subject: SHORTFALL.into(), shortfall, clear: count == 0 };
