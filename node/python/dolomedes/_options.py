@@ -253,6 +253,10 @@ class JobOptions(SharedOptions, total=False):
     """Sign requests by Web Bot Auth, with the --signing-key of the node that sends them."""
     politeness_per_job: bool
     """Do not share a host's delay, Retry-After and request limit with the cluster's other jobs and scrapes."""
+    seeds_from: str
+    """Also take seeds from the field `url` of this stream's entries, now and whenever more arrive."""
+    changes_to: str
+    """Append each published change of an item to this stream, exactly once."""
     schedule: str
     """Crawl now, and again at the times of this cron expression, such as '30 6 * * MON-FRI' or @daily."""
     timezone: str
@@ -326,6 +330,8 @@ KINDS: dict[str, tuple[str, bool]] = {
     "node_label": ("KEY=VALUE", True),
     "sign": ("", False),
     "politeness_per_job": ("", False),
+    "seeds_from": ("STREAM", False),
+    "changes_to": ("STREAM", False),
     "schedule": ("CRON", False),
     "timezone": ("ZONE", False),
     "expire_after": ("DURATION", False),
