@@ -65,6 +65,15 @@ def test_long_replies_are_whole():
     equal((streams.xtrim("s", 1, approximate=False), streams.xrange("s")), (50_008, entries[-1:]))
 
 
+@pytest.mark.parametrize("in_transaction", [True, False])
+def test_a_long_trim_spares_what_is_added_after_it(in_transaction):
+    streams = client(lone_node())
+    for _ in range(60):
+        streams.xadd("s", {"v": "x" * (MIB - 1)})
+    trimmed, id = streams.pipeline(in_transaction).xtrim("s", 0, approximate=False).xadd("s", {"v": 1}).execute()
+    equal((trimmed, streams.xrange("s")), (60, [(id, {"v": "1"})]))
+
+
 def test_what_is_too_large_is_refused_without_effect():
     node = lone_node()
     streams, wire = client(node), Wire(port_of(node))

@@ -2,7 +2,7 @@
 
 use std::{mem, time::Duration};
 
-use dolomedes_raft::command::streams::{Action, Fault, Op, Outcome, Range};
+use dolomedes_raft::command::streams::{Action, Add, Fault, Op, Outcome, Range};
 use dolomedes_server::service::streams::{StreamError, weight};
 use tokio::{
     io::AsyncRead,
@@ -99,7 +99,14 @@ impl<R: AsyncRead + Unpin> Connection<'_, R> {
         for command in &transaction.commands {
             let Queued::Streams(request) = command else { continue };
             for op in &request.ops {
-                ops.push(Op { is_joined: !ops.is_empty(), ..op.clone() });
+                let mut op = Op { is_joined: !ops.is_empty(), ..op.clone() };
+                // A trim that went on afterwards could remove what the transaction adds.
+                match &mut op.action {
+                    Some(Action::Add(Add { trim: Some(trim), .. })) => trim.is_atomic = true,
+                    Some(Action::Trim(trim)) => trim.is_atomic = true,
+                    _ => {}
+                }
+                ops.push(op);
             }
         }
         let mut outcomes = if ops.is_empty() { Vec::new() } else { self.shared.api.streams.run(ops).await? };
@@ -120,7 +127,7 @@ impl<R: AsyncRead + Unpin> Connection<'_, R> {
                         request.shape = Shape::Count;
                         own[0] = Fault::TooLarge.into();
                     }
-                    self.answer(&request, own, Op::writes).await?;
+                    self.answer(&request, own, |op| op.action == Some(Action::DeleteConsumer(()))).await?;
                 }
                 Queued::Session(run, words) => {
                     let reply = run(&mut self.session, &mut Arguments(&words));

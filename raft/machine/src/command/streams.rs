@@ -218,6 +218,9 @@ pub struct Trim {
     /// The most entries to remove.
     #[prost(uint64, optional, tag = "4")]
     pub limit: Option<u64>,
+    /// It is never cut short, however long it holds up its group.
+    #[prost(bool, tag = "5")]
+    pub is_atomic: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

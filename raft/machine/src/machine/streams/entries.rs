@@ -124,14 +124,14 @@ impl Streams<'_, '_> {
         self.rows.visit(Family::State, (&from, &to), Order::Ascending, |row, run| {
             for (id, _) in decode(run)?.into_iter().filter(|(id, _)| *id >= state.first) {
                 let stays = outcome.count == most || trim.min_id.is_some_and(|min_id| id >= min_id);
-                if stays || self.spent >= BUDGET {
+                if stays || self.spent >= BUDGET && !trim.is_atomic {
                     (first, outcome.cut_at) = (id, (!stays).then_some(id));
                     return Ok(false);
                 }
                 outcome.count += 1;
             }
             emptied.push(row.to_vec());
-            self.spent += STEP + run.len() / 16;
+            self.spent += if trim.is_atomic { 0 } else { STEP + run.len() / 16 };
             Ok(true)
         })?;
         if outcome.count < least && outcome.cut_at.is_none() {
