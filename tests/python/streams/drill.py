@@ -6,6 +6,7 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import pytest
@@ -57,6 +58,10 @@ def keep_calling(node, stop, call):
         except (redis.RedisError, AssertionError):
             streams = None
             stop.wait(0.1)
+
+
+def unfinished(streams):
+    return [f"unfinished {group}" for group in streams.xinfo_groups("s") if group["pending"] or group["lag"]]
 
 
 def leader_of(cluster):
@@ -116,14 +121,15 @@ def test_no_acknowledged_entry_is_lost():
             for producer in producers:
                 producer.result()
             streams = client(cluster.nodes[0])
-            wait_for("the groups to finish", lambda: not any(it["pending"] or it["lag"] for it in streams.xinfo_groups("s")))
+            with suppress(AssertionError):
+                wait_for("the groups to finish", lambda: not unfinished(streams))
         finally:
             producers_stop.set()
             consumers_stop.set()
         for consumer in consumers:
             consumer.result()
 
-    violations = history.violations([(id, fields["v"]) for id, fields in streams.xrange("s")])
+    violations = history.violations([(id, fields["v"]) for id, fields in streams.xrange("s")]) + unfinished(streams)
     print(f"{len(history.added)} entries acknowledged through {FAULTS} faults")
     assert not violations, f"promise 1: {violations[:5]}"
 
