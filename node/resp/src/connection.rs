@@ -191,9 +191,9 @@ impl<R: AsyncRead + Unpin> Connection<'_, R> {
                 }
                 Err(error) if in_transaction => self.queue(error.len(), Queued::Failed(error)),
                 Err(error) => Err(error),
-                Ok(Ok(request @ Request { shape: Shape::Read { block: Some(patience), .. }, .. })) => {
+                Ok(Ok(request @ Request { shape: Shape::Read { block: Some(max_wait), .. }, .. })) => {
                     self.run_gathered().await?;
-                    return self.read_blocking(request, patience).await.map(|()| None);
+                    return self.read_blocking(request, max_wait).await.map(|()| None);
                 }
                 Ok(Ok(request)) => {
                     self.gathered.push(request);

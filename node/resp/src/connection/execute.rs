@@ -143,10 +143,10 @@ impl<R: AsyncRead + Unpin> Connection<'_, R> {
     pub(super) async fn read_blocking(
         &mut self,
         mut request: Request,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<(), Close> {
         let Shape::Read { checks, count, .. } = request.shape else { return Ok(()) };
-        let (streams, deadline) = (&self.shared.api.streams, Instant::now() + patience.min(MAX_BLOCK));
+        let (streams, deadline) = (&self.shared.api.streams, Instant::now() + max_wait.min(MAX_BLOCK));
         let is_done = |ops: &[Op], outcomes: &[Outcome]| {
             answered(ops, outcomes).next().is_some()
                 || outcomes.iter().any(|it| it.cut_at.is_some() || checks > 0 && it.fault() != Fault::None)

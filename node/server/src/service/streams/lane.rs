@@ -29,7 +29,7 @@ const IN_FLIGHT: usize = 3;
 const COMMAND_BYTES: usize = 512 << 10;
 const WAITING_CALLS: usize = 1_024;
 /// How long a call waits for a leader. An election takes less.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const NO_LEADER: &str =
     "this node cannot reach a leader; use another node, or see `dolomedes cluster health`";
@@ -70,7 +70,7 @@ impl Lane {
     pub(super) async fn run(&self, mut ops: Vec<Op>) -> Result<Vec<Outcome>, StreamError> {
         let bytes = weight(&ops);
         loop {
-            let deadline = Instant::now() + self.sender.node.extend(PATIENCE);
+            let deadline = Instant::now() + self.sender.node.extend(CALL_TIMEOUT);
             let (answer, answered) = oneshot::channel();
             let sent = self.calls.send(Call { ops, bytes, deadline, answer }).await;
             sent.map_err(|_| StreamError::Unavailable("this node is stopping".to_owned()))?;
@@ -139,7 +139,7 @@ impl Sender {
                 sequence = self.sequence.fetch_add(1, Relaxed);
             }
             let attempt =
-                timeout_at(deadline.max(Instant::now() + PATIENCE / 10), self.attempt(batch, sequence));
+                timeout_at(deadline.max(Instant::now() + CALL_TIMEOUT / 10), self.attempt(batch, sequence));
             let reason = match attempt.await.unwrap_or(Err(SubmitError::Unknown)) {
                 Ok(Reply::Streams(outcomes)) => return Ok(outcomes.list),
                 Ok(Reply::Refused(Refusal::Forgotten { .. })) if may_be_applied => {

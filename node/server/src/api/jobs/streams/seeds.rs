@@ -63,8 +63,8 @@ pub(super) async fn take(api: &Api, bridge: &Bridge) -> anyhow::Result<Infallibl
         bridge.has_worked(api);
 
         if is_idle {
-            let patience = if reported > Some(0) { RECOUNT } else { Duration::MAX };
-            let _ = timeout(patience, api.streams.wait(ticket)).await;
+            let max_wait = if reported > Some(0) { RECOUNT } else { Duration::MAX };
+            let _ = timeout(max_wait, api.streams.wait(ticket)).await;
         } else if !is_full {
             // Each batch may end a round of the job, so a trickle is gathered.
             sleep(INTERVAL).await;
