@@ -112,19 +112,24 @@ def test_a_long_history_still_gives_the_current_table(user: User, server: Node) 
 
         wait_for(f"the end of a round with {pages} pages in all", has_ended)
 
+    def open_after_round(number: int, price: int) -> None:
+        # An open page would read the growing history again and again.
+        user.get("about:blank")
+        publish(price)
+        run_again(server)
+        wait_for_pages(41 * number)
+        user.get(f"{server.url}#/jobs/desks")
+
     site = Site({"/": html(links(*(f"/list/{page}" for page in range(40))))})
     fields = "{name: {json: $.name}, price: {json: $.price}, text: {json: $.text}}"
     rules = f"rules: [{{name: desk, match: {{url: /list/}}, each: {{json: '$[*]'}}, key: [name], fields: {fields}}}]"
     publish(100)
     server.call("PUT", "/v1/jobs/desks", {"seeds": [site.url()], "options": {"rules-text": rules}}).ok()
     wait_for_pages(41)
-    for rounds, price in enumerate([150, 200], 2):
-        publish(price)
-        run_again(server)
-        wait_for_pages(41 * rounds)
-
-    # An open page would read the growing history again and again.
-    user.get(f"{server.url}#/jobs/desks")
+    open_after_round(2, 150)
+    user.expect(card("Last changes"), "The latest 50 of 2,000")
+    contains(user.text(card("Last changes")), "price: 100 → 150", but_not=["too large"])
+    open_after_round(3, 200)
     user.expect(card("Last changes"), "too large")
     user.expect(card("Count"), "2,000")
     contains(user.text(card("Last changes")), "price: 150 → 200")
