@@ -39,6 +39,7 @@ fn queue_config() -> impl Strategy<Value = QueueConfig> {
                 key_unit_budget,
                 key_byte_budget,
                 finishes,
+                is_strict: capacity % 2 == 0,
             }
         },
     )
@@ -459,6 +460,7 @@ fn rules_from_before_keys_had_a_bound_are_read_and_those_of_a_newer_release_refu
         key_unit_budget: None,
         key_byte_budget: None,
         finishes: true,
+        is_strict: false,
     };
     let create = Command::CreateQueue { name: "q".into(), config, spec: Bytes::new() };
     let entry = Entry { stamp: 5, commands: vec![create] };

@@ -453,6 +453,7 @@ mod tests {
                     key_unit_budget: budget,
                     key_byte_budget: None,
                     finishes,
+                    is_strict: !finishes,
                 },
                 state: QueueState::Paused,
                 counters: Counters {

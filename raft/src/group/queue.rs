@@ -264,6 +264,7 @@ impl EntryBatch {
         self.bytes += queued.bytes;
         self.linger = self.linger.min(match queued.command.inner() {
             Command::Release { .. } => Duration::ZERO,
+            Command::Kv(call) if call.is_deletion() => Duration::ZERO,
             Command::Put { .. } => PUT_LINGER,
             _ => LINGER,
         });

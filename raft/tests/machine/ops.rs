@@ -177,6 +177,7 @@ pub(super) fn rules() -> impl Strategy<Value = QueueConfig> {
             key_unit_budget,
             key_byte_budget: None,
             finishes,
+            is_strict: false,
         },
     )
 }

@@ -109,6 +109,7 @@ pub(super) async fn relay(mut client: Client, shutdown: Arc<Shutdown>) -> Result
         key_unit_budget: None,
         key_byte_budget: None,
         finishes: true,
+        is_strict: false,
     };
     let job = Arc::new(Sharded::create(&mut client, "job/relay", &config).await?);
     let (groups, mut workers) = (world.layout.crawl_groups(), JoinSet::new());

@@ -333,6 +333,7 @@ pub fn queue_rules(config: &CrawlConfig, retention_ms: u64) -> QueueConfig {
         key_unit_budget: run.max_pages_per_host,
         key_byte_budget: run.max_bytes_per_host,
         finishes: true,
+        is_strict: false,
     }
 }
 

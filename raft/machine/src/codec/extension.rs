@@ -59,6 +59,8 @@ extensions! {
     Repeat = 13,
     SkipNumbers = 14,
     Streams = 15,
+    Kv = 16,
+    MakeStrict = 17,
 }
 
 /// `None` if this binary does not know the command or one of its fields.

@@ -103,6 +103,7 @@ pub(super) fn decode_consumer(from: &mut Decoder<'_>) -> Result<Consumer, Decode
 /// Flags in the last byte of a queue's rules. Absent fields take no bytes, so older rules decode unchanged.
 const FINISHES: u8 = 1;
 const KEY_CONCURRENCY: u8 = 2;
+const STRICT: u8 = 4;
 
 /// Also part of a queue's row.
 pub fn encode_config(to: &mut Encoder, config: &QueueConfig) {
@@ -112,7 +113,8 @@ pub fn encode_config(to: &mut Encoder, config: &QueueConfig) {
         to.option(budget, |to, budget| _ = to.uint(budget));
     }
     let bounded = config.key_concurrency > 0;
-    to.u8(if config.finishes { FINISHES } else { 0 } | if bounded { KEY_CONCURRENCY } else { 0 });
+    let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+    to.u8(flag(config.finishes, FINISHES) | flag(bounded, KEY_CONCURRENCY) | flag(config.is_strict, STRICT));
     if bounded {
         to.uint(config.key_concurrency);
     }
@@ -132,12 +134,14 @@ pub fn decode_config(from: &mut Decoder<'_>) -> Result<QueueConfig, DecodeError>
         key_unit_budget: from.option(Decoder::uint)?,
         key_byte_budget: from.option(Decoder::uint)?,
         finishes: false,
+        is_strict: false,
     };
     let parts = from.u8()?;
-    if parts & !(FINISHES | KEY_CONCURRENCY) != 0 {
+    if parts & !(FINISHES | KEY_CONCURRENCY | STRICT) != 0 {
         return Err(from.error("the queue rules need a newer release"));
     }
     config.finishes = parts & FINISHES != 0;
+    config.is_strict = parts & STRICT != 0;
     if parts & KEY_CONCURRENCY != 0 {
         config.key_concurrency = from.uint()?;
     }

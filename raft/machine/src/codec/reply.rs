@@ -46,6 +46,7 @@ mod tag {
     pub(super) const ENROLLED: u8 = 20;
     pub(super) const RECALLED: u8 = 21;
     pub(super) const STREAMS: u8 = 22;
+    pub(super) const KV: u8 = 23;
 }
 
 fn encode_flags(to: &mut Encoder, flags: &[bool]) {
@@ -102,6 +103,7 @@ pub fn encode_reply(reply: &Reply) -> Vec<u8> {
             to.u8(tag::RECALLED).uint(*moved).option(*next, encode_requeue);
         }
         Reply::Streams(outcomes) => _ = to.u8(tag::STREAMS).bytes(&outcomes.encode_to_vec()),
+        Reply::Kv(outcome) => _ = to.u8(tag::KV).bytes(&outcome.encode_to_vec()),
         Reply::Session(session) => _ = to.u8(tag::SESSION).uint(*session),
         Reply::Kept(kept) => encode_flags(to.u8(tag::KEPT), kept),
         Reply::Acquired(acquired) => encode_acquired(to.u8(tag::ACQUIRED), acquired),
@@ -162,6 +164,7 @@ pub fn decode_reply(bytes: Bytes) -> Result<Reply, DecodeError> {
         tag::STREAMS => Reply::Streams(
             Outcomes::decode(from.bytes()?).map_err(|_| from.decoder.error("malformed outcomes"))?,
         ),
+        tag::KV => Reply::Kv(Box::decode(from.bytes()?).map_err(|_| from.decoder.error("malformed outcome"))?),
         tag::SESSION => Reply::Session(from.uint()?),
         tag::KEPT => Reply::Kept(decode_flags(from)?),
         tag::ACQUIRED => Reply::Acquired(decode_acquired(from)?),

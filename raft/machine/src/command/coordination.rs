@@ -1,8 +1,10 @@
 //! Types for sessions, locks, the registry, checkpoints and the change feed.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::{Fence, LogTime};
+use super::{Fence, LogTime, kv};
 
 /// A session's number: the log index of the entry that opened it, or the next free number above. Never reused.
 pub type SessionId = u64;
@@ -153,6 +155,8 @@ pub enum Change {
         /// The session whose end removed it.
         session: Option<SessionId>,
     },
+    /// Keys of the registry have changed together. It replaces the two above from the first [`kv::Call`] on.
+    Keys(Arc<kv::Changes>),
     /// A session got a lock.
     Granted {
         /// The lock.

@@ -8,6 +8,7 @@ mod coordination;
 pub mod filtered_put;
 pub mod inventory;
 pub mod item_keys;
+pub mod kv;
 pub mod placement;
 mod queue;
 pub mod reconcile;
@@ -32,7 +33,7 @@ pub use self::{
         TxnReply,
     },
     queue::{
-        Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, Message,
+        Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, MakeStrict, Message,
         MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig, QueueState,
         RequeueFrom, SweepCursor,
     },
@@ -434,6 +435,10 @@ pub enum Command {
     SkipNumbers(skip::SkipNumbers),
     /// Changes or reads streams. → [`Reply::Streams`]
     Streams(streams::Batch),
+    /// A call on the registry or on sessions with etcd's semantics. → [`Reply::Kv`]
+    Kv(Box<kv::Call>),
+    /// Sets [`QueueConfig::is_strict`] for good. → [`Reply::Done`]
+    MakeStrict(MakeStrict),
 }
 
 impl Command {
@@ -528,6 +533,8 @@ pub enum Reply {
     Enrolled(Enrolled),
     /// What operations on streams have done.
     Streams(streams::Outcomes),
+    /// What such a call has done.
+    Kv(Box<kv::Outcome>),
     /// The command cannot be executed; nothing has changed.
     Refused(Refusal),
 }

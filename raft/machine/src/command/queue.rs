@@ -7,11 +7,9 @@ use super::{Consumer, Fence, LogTime, MessageId};
 /// A queue's rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueConfig {
-    /// Number of failed attempts (requested retries and expired leases) after which a message is a dead letter. At least
-    /// 1.
+    /// Number of failed attempts after which a message is a dead letter. At least 1.
     pub max_attempts: u32,
-    /// Number of lost leases after which a message becomes a dead letter, since it may be crashing its consumers. Lost
-    /// leases do not count as failed attempts. At least 1.
+    /// Number of lost leases after which a message becomes a dead letter, since it may be crashing its consumers. At least 1.
     pub max_lost: u32,
     /// Maximum number of ready, delayed and leased messages. Further puts get [`PutStatus::Full`].
     pub capacity: u64,
@@ -33,6 +31,17 @@ pub struct QueueConfig {
     pub key_byte_budget: Option<u64>,
     /// Whether the queue finishes once no message is ready, delayed or leased, as a crawl's does.
     pub finishes: bool,
+    /// The rules of a user's queue, which a crawl's frontier cannot use. A retry holds its key, so that no later message
+    /// overtakes it. A lost lease counts as an attempt, and after one, a message has its last attempt in a claim of its own.
+    pub is_strict: bool,
+}
+
+/// See [`Command::MakeStrict`](super::Command::MakeStrict).
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct MakeStrict {
+    /// The queue.
+    #[prost(uint64, tag = "1")]
+    pub queue: u64,
 }
 
 /// The queue's state.

@@ -128,6 +128,8 @@ impl<'w, 'a> ApplyContext<'w, 'a> {
                 self.store.woken.extend(woken);
                 Ok(Reply::Streams(outcomes))
             }
+            Command::Kv(call) => self.kv(call),
+            Command::MakeStrict(it) => self.make_strict(it.queue),
             Command::FilteredPut(put) => self.put_filtered(put),
             Command::SetPlacement(set) => self.set_placement(set),
             Command::Shards(command) => self.run_for_shards(command),

@@ -122,7 +122,8 @@ impl ApplyContext<'_, '_> {
         }
         context.extend_lease(claim.expires_at)?;
         let limit = if context.key.exhausted { 0 } else { limit.min(claim.left).min(context.room()) };
-        let messages = context.grant(limit, &mut claim.bytes)?;
+        let ready = context.next_ready(limit, &mut claim.bytes)?;
+        let messages = context.grant(ready, &mut claim.bytes)?;
         if messages.is_empty() {
             return Ok(None);
         }
@@ -182,7 +183,7 @@ impl ApplyContext<'_, '_> {
         Ok(())
     }
 
-    /// Leases one key of the schedule; `None` if it turns out to be at its budget.
+    /// Leases one key of the schedule; `None` if it turns out to be at its budget, or has to wait for the next claim.
     fn grant_key(&mut self, claim: &mut Claim, name: Bytes, per_key: u64) -> Result<Option<Grant>> {
         let (id, index, now) = (claim.queue, self.number, self.now);
         let mut context = self.existing_key(id, &name)?;
@@ -190,9 +191,25 @@ impl ApplyContext<'_, '_> {
         if context.key.exhausted {
             return Ok(None);
         }
+        // The retry that has held the key may be among the due messages that are not promoted yet.
+        let (config, delayed) = (&context.queue.config, context.queue.delayed);
+        if config.is_strict && context.key.delayed > 0 && (delayed.from..=now).contains(&context.key.hold_until) {
+            claim.left = 0;
+            return Ok(None);
+        }
+
+        let mut ready = context.next_ready(per_key.min(claim.left).min(context.room()), &mut claim.bytes)?;
+        if let Some(suspect) = ready.iter().position(|(_, message)| message.is_suspect(&context.queue.config)) {
+            let is_alone = suspect == 0 && claim.left == limits::CLAIM_MESSAGES;
+            ready.truncate(suspect + usize::from(is_alone));
+            claim.left = 0;
+            if ready.is_empty() {
+                return Ok(None);
+            }
+        }
         context.begin_lease(claim.consumer, index, claim.expires_at)?;
-        let messages = context.grant(per_key.min(claim.left).min(context.room()), &mut claim.bytes)?;
-        claim.left -= messages.len() as u64;
+        let messages = context.grant(ready, &mut claim.bytes)?;
+        claim.left = claim.left.saturating_sub(messages.len() as u64);
         if claim.counts_keys {
             claim.bytes = claim.bytes.saturating_sub(name.len());
         }

@@ -218,7 +218,7 @@ fn apply(
             let mut message = read(message)?;
             if *free {
                 message.free = message.free.saturating_add(1);
-            } else if message.failures() >= context.queue.config.max_attempts {
+            } else if message.is_spent(&context.queue.config) {
                 context.add_dead(id, message, reason, (0, 0), sequence);
                 return Ok(true);
             } else {
@@ -227,7 +227,11 @@ fn apply(
             if *after_ms == 0 {
                 context.add_ready(id, &message, context.now);
             } else {
-                context.add_delayed(id, &message, context.now.saturating_add(*after_ms));
+                let due = context.now.saturating_add(*after_ms);
+                context.add_delayed(id, &message, due);
+                if context.queue.config.is_strict {
+                    context.key.hold_until = context.key.hold_until.max(due);
+                }
             }
             Ok(false)
         }

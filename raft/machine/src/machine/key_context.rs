@@ -172,9 +172,8 @@ impl KeyContext<'_, '_> {
         Ok(Some(delivery))
     }
 
-    /// Leases up to `limit` ready messages, by priority and then age, until `bytes` is used up. The key must already be
-    /// leased.
-    pub(super) fn grant(&mut self, limit: u64, bytes: &mut usize) -> Result<Vec<Message>> {
+    /// Up to `limit` ready messages, by priority and then age, until `bytes` is used up. Each counts its next delivery.
+    pub(super) fn next_ready(&mut self, limit: u64, bytes: &mut usize) -> Result<Vec<(MessageId, Stored)>> {
         let limit = limit.min(self.key.ready);
         if limit == 0 || *bytes == 0 {
             return Ok(Vec::new());
@@ -189,15 +188,21 @@ impl KeyContext<'_, '_> {
         let is_ready = |row: &[u8]| !tail_id(row).is_ok_and(|id| leased.contains_key(&id));
         let found = self.rows.first_of(Family::State, (&from, &to), (most, *bytes), is_ready)?;
         *bytes = bytes.saturating_sub(found.iter().map(|(_, value)| value.len()).sum());
-        let limit = if *bytes == 0 { found.len() as u64 } else { limit };
-        if found.len() as u64 != limit {
+        if *bytes > 0 && found.len() as u64 != limit {
             return Err(Error::corrupt("ready messages", "a key's counter exceeds the number of rows"));
         }
-        let mut messages = Vec::with_capacity(found.len());
-        for (row, value) in found {
-            let id = tail_id(&row)?;
-            let mut message = Stored::decode(value)?;
-            message.attempts = message.attempts.saturating_add(1);
+
+        let read = |(row, value): (Vec<u8>, Vec<u8>)| {
+            let message = Stored::decode(value)?;
+            Ok((tail_id(&row)?, Stored { attempts: message.attempts.saturating_add(1), ..message }))
+        };
+        found.into_iter().map(read).collect()
+    }
+
+    /// Leases the messages from [`Self::next_ready`], or the first of them. The key must already be leased.
+    pub(super) fn grant(&mut self, ready: Vec<(MessageId, Stored)>, bytes: &mut usize) -> Result<Vec<Message>> {
+        let mut messages = Vec::with_capacity(ready.len());
+        for (id, message) in ready {
             self.leased()?.0.insert(id, Delivery { priority: message.priority, attempts: message.attempts });
             self.key.ready_from = (limits::TOP_PRIORITY.saturating_sub(message.priority), id);
             let failures = message.failures().saturating_sub(1);
@@ -374,8 +379,9 @@ impl KeyContext<'_, '_> {
         self.end_lease()?;
         for (((id, delivery), row), value) in leased.into_iter().zip(rows).zip(found) {
             let mut message = delivered(delivery, value)?;
+            let was_suspect = message.is_suspect(&self.queue.config);
             message.lost = message.lost.saturating_add(1);
-            if message.lost >= self.queue.config.max_lost {
+            if was_suspect || message.lost >= self.queue.config.max_lost {
                 self.rows.delete(Family::State, row);
                 self.add_dead(id, message, LOST, (0, 0), None);
             } else {

@@ -87,6 +87,19 @@ pub const REGISTRY_BYTES: u64 = 1 << 30;
 /// Comparisons of one transaction, and changes of one.
 pub const TXN_OPS: usize = 64;
 
+/// What a row or a change costs a [call](crate::command::kv) beside its bytes.
+pub(crate) const KV_ROW_BYTES: usize = 256;
+/// Bytes that a call reads in a log entry.
+pub(crate) const KV_ENTRY_WORK: usize = 128 << 20;
+/// Bytes that a call reads elsewhere, which is enough for the whole registry and its history.
+pub(crate) const KV_READ_WORK: usize = 2 << 30;
+/// Bytes of the keys in a reply.
+pub(crate) const KV_REPLY_BYTES: usize = 64 << 20;
+/// Bytes of the changes of one revision, with the previous values. The feed can keep them.
+pub(crate) const KV_CHANGE_BYTES: usize = 48 << 20;
+/// Items of a session, beyond which such a call attaches no key.
+pub(crate) const LEASE_KEYS: u64 = 65_536;
+
 /// Maximum number of retained events.
 pub const FEED_EVENTS: u64 = 1 << 20;
 /// Maximum bytes of retained events.

@@ -15,6 +15,7 @@ mod forget;
 mod idempotent;
 mod item_keys;
 mod key_context;
+mod kv;
 mod lease;
 mod leftovers;
 pub mod limits;

@@ -75,6 +75,7 @@ impl ApplyContext<'_, '_> {
         }
         let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
         let before = std::mem::replace(&mut queue.config, config.clone());
+        queue.config.is_strict |= before.is_strict;
         if let Some(head) = &mut queue.head {
             super::shards::reconfigure(head, config, spec.is_some());
         }
@@ -89,6 +90,13 @@ impl ApplyContext<'_, '_> {
         let mut steps = limits::CATCH_UP_STEPS;
         self.promote(id, &mut steps)?;
         self.update_state(id)?;
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn make_strict(&mut self, id: QueueId) -> Result<Reply> {
+        let Some(queue) = self.queue(id)? else { return Ok(Reply::Refused(Refusal::NoQueue(id))) };
+        queue.config.is_strict = true;
+        self.store.queues_changed = true;
         Ok(Reply::Done)
     }
 

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dolomedes_storage::{Error, Result, engine::Family};
+use prost::Message as _;
 
 use super::{
     apply::ApplyContext,
     limits,
-    records::{Item, RegistryKey, take},
+    records::{Item, decode_key, encode_key, take},
     tables::Table,
 };
-use crate::command::{Change, Compare, Refusal, RegistryOp, Reply, Revision, SessionId, TxnReply};
+use crate::command::{Change, Compare, Refusal, RegistryOp, Reply, Revision, SessionId, TxnReply, kv::{Event, KeyValue}};
 
 impl ApplyContext<'_, '_> {
     pub(super) fn txn(&mut self, compare: &[Compare], ops: &[RegistryOp]) -> Result<Reply> {
@@ -30,7 +31,7 @@ impl ApplyContext<'_, '_> {
         let mut ties = BTreeMap::<SessionId, u64>::new();
         for (at, op) in (compare.len()..).zip(ops) {
             let found = self.registry_key(op.key())?;
-            let revision = found.as_ref().map_or(0, |found| found.revision);
+            let revision = found.as_ref().map_or(0, |found| found.mod_revision);
             let (RegistryOp::Set { expect, .. } | RegistryOp::Delete { expect, .. }) = op;
             if expect.is_some_and(|expect| expect != revision) {
                 let at = u32::try_from(at).unwrap_or(u32::MAX);
@@ -40,7 +41,7 @@ impl ApplyContext<'_, '_> {
                 keys += u64::from(found.is_none());
                 bytes += (key.len() + value.len()) as u64;
                 if let Some(id) = *session
-                    && found.as_ref().and_then(|found| found.session) != Some(id)
+                    && found.as_ref().and_then(KeyValue::session) != Some(id)
                 {
                     let Some(mut session) = self.session(id)? else {
                         return Ok(Reply::Refused(Refusal::NoSession(id)));
@@ -69,18 +70,21 @@ impl ApplyContext<'_, '_> {
         }
         let mut revisions = Vec::with_capacity(ops.len());
         for (op, found) in ops.iter().zip(before) {
-            revisions.push(match op {
-                RegistryOp::Set { key, value, session, .. } => self.set_key(key, value, *session, found)?,
-                RegistryOp::Delete { key, .. } if found.is_some() => self.remove_key(key, false)?,
-                RegistryOp::Delete { .. } => 0,
-            });
+            let revision = self.next_revision()?;
+            let event = match op {
+                RegistryOp::Set { key, value, session, .. } => {
+                    Some(Event::put(key.clone(), value.clone(), session.unwrap_or(0), found, revision))
+                }
+                RegistryOp::Delete { .. } => found.map(|found| Event::delete(found, revision)),
+            };
+            revisions.push(event.map_or(Ok(0), |event| self.change_key(event, None))?);
         }
         Ok(Reply::Txn(TxnReply::Written(revisions)))
     }
 
     /// The actual revision or fencing token, if the comparison fails.
     fn differs(&self, compare: &Compare) -> Result<Option<u64>> {
-        let revision = |found: &Option<RegistryKey>| found.as_ref().map_or(0, |found| found.revision);
+        let revision = |found: &Option<KeyValue>| found.as_ref().map_or(0, |found| found.mod_revision);
         Ok(match compare {
             Compare::Revision { key, revision: expect } => {
                 Some(revision(&self.registry_key(key)?)).filter(|found| found != expect)
@@ -94,59 +98,79 @@ impl ApplyContext<'_, '_> {
         })
     }
 
-    fn set_key(
-        &mut self,
-        key: &Bytes,
-        value: &Bytes,
-        session: Option<SessionId>,
-        found: Option<RegistryKey>,
-    ) -> Result<Revision> {
-        let group_counters = self.group_counters()?;
-        match &found {
-            Some(found) => {
-                take(&mut group_counters.key_bytes, found.value.len() as u64, "bytes of the registry")?
-            }
-            None => {
-                group_counters.keys += 1;
-                group_counters.key_bytes += key.len() as u64;
-            }
+    /// Makes one change in a revision of its own. `ended` is the session whose end causes it.
+    fn change_key(&mut self, event: Event, ended: Option<SessionId>) -> Result<Revision> {
+        self.store_key(&event)?;
+        if self.group_counters()?.history_from > 0 {
+            return self.emit_keys(vec![event], ended);
         }
-        group_counters.key_bytes += value.len() as u64;
-        let before = found.as_ref().and_then(|found| found.session);
-        if before != session {
-            if let Some(before) = before {
-                self.detach_item(before, Item::Key, key)?;
-            }
-            if let Some(session) = session {
-                self.attach_item(session, Item::Key, key, 0)?;
-            }
-        }
-        let revision = self.next_revision()?;
-        let created = found.map_or(revision, |found| found.created);
-        let next = RegistryKey { created, revision, session, value: value.clone() };
-        self.store.rows.put(Family::State, self.tables.keyed(Table::Registry, key), next.encode());
-        self.emit(Change::Set { key: key.clone(), value: value.clone(), session })
+
+        let key = event.key().clone();
+        self.emit(match event.after() {
+            Some(after) => Change::Set { key, value: after.value.clone(), session: after.session() },
+            None => Change::Deleted { key, session: ended },
+        })
     }
 
-    /// Removes an existing key and detaches it from its session. If the session is ending, the caller detaches it.
-    pub(super) fn remove_key(&mut self, key: &[u8], ends: bool) -> Result<Revision> {
-        let found = self.registry_key(key)?;
-        let found =
-            found.ok_or_else(|| Error::corrupt("registry record", "a session refers to a missing key"))?;
-        if let Some(session) = found.session.filter(|_| !ends) {
+    /// Changes a key's row, the counters and the items of its sessions. The caller adds the change to the feed.
+    pub(super) fn store_key(&mut self, event: &Event) -> Result<()> {
+        let (key, before, after) = (event.key(), event.prev_kv.as_ref(), event.after());
+        let counters = self.group_counters()?;
+        if let Some(before) = before {
+            take(&mut counters.keys, 1, "keys of the registry")?;
+            take(&mut counters.key_bytes, before.bytes(), "bytes of the registry")?;
+        }
+        if let Some(after) = after {
+            counters.keys += 1;
+            counters.key_bytes += after.bytes();
+        }
+        let with_version = counters.history_from > 0;
+
+        let [from, to] = [before, after].map(|kv| kv.and_then(KeyValue::session));
+        if let Some(session) = from.filter(|_| from != to) {
             self.detach_item(session, Item::Key, key)?;
         }
-        let group_counters = self.group_counters()?;
-        take(&mut group_counters.keys, 1, "keys of the registry")?;
-        take(&mut group_counters.key_bytes, (key.len() + found.value.len()) as u64, "bytes of the registry")?;
-        self.store.rows.delete(Family::State, self.tables.keyed(Table::Registry, key));
-        let session = found.session.filter(|_| ends);
-        self.emit(Change::Deleted { key: Bytes::copy_from_slice(key), session })
+        if let Some(session) = to.filter(|_| from != to) {
+            self.attach_item(session, Item::Key, key, 0)?;
+        }
+
+        let row = self.tables.keyed(Table::Registry, key);
+        match after {
+            Some(after) => self.store.rows.put(Family::State, row, encode_key(after, with_version)),
+            None => self.store.rows.delete(Family::State, row),
+        }
+        Ok(())
     }
 
-    fn registry_key(&self, key: &[u8]) -> Result<Option<RegistryKey>> {
+    /// Deletes the keys of a session that ends. With the feed's newer format they share a revision, unless they are too large.
+    pub(super) fn remove_keys_of(&mut self, session: SessionId, keys: Vec<Bytes>) -> Result<()> {
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for key in keys {
+            let found = self.registry_key(&key)?;
+            let found = found.ok_or_else(|| Error::corrupt("registry record", "a session refers to a missing key"))?;
+            let event = Event::delete(found, self.next_revision()?);
+            if self.group_counters()?.history_from == 0 {
+                self.change_key(event, Some(session))?;
+                continue;
+            }
+
+            self.store_key(&event)?;
+            bytes += event.encoded_len();
+            events.push(event);
+            if bytes >= limits::KV_CHANGE_BYTES {
+                self.emit_keys(std::mem::take(&mut events), Some(session))?;
+                bytes = 0;
+            }
+        }
+        if !events.is_empty() {
+            self.emit_keys(events, Some(session))?;
+        }
+        Ok(())
+    }
+
+    fn registry_key(&self, key: &Bytes) -> Result<Option<KeyValue>> {
         let found = self.store.rows.get(Family::State, &self.tables.keyed(Table::Registry, key))?;
-        found.map(RegistryKey::decode).transpose()
+        found.map(|row| decode_key(key.clone(), row)).transpose()
     }
 }
 

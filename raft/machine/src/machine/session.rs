@@ -22,21 +22,34 @@ impl ApplyContext<'_, '_> {
             ))));
         }
         self.end_sessions(&mut { limits::CATCH_UP_STEPS })?;
-        let index = self.number;
-        let expires_at = self.now.saturating_add(ttl_ms);
-        let group_counters = self.group_counters()?;
-        if group_counters.sessions.count >= limits::SESSIONS {
+        if self.group_counters()?.sessions.count >= limits::SESSIONS {
             return Ok(Reply::Refused(Refusal::Full(format!(
                 "there are {} sessions, which is the most; close some or let them end",
                 limits::SESSIONS
             ))));
         }
-        let id = index.max(group_counters.last_session.saturating_add(1));
-        group_counters.last_session = id;
-        group_counters.sessions.added(expires_at);
-        self.store_session(id, Session { ttl_ms, expires_at, items: 0 });
-        self.store.rows.put(Family::State, self.tables.timed(Table::SessionEnd, expires_at, id), Vec::new());
+        let id = self.new_session_id()?;
+        self.begin_session(id, ttl_ms)?;
         Ok(Reply::Session(id))
+    }
+
+    pub(super) fn new_session_id(&mut self) -> Result<SessionId> {
+        let mut id = self.number.max(self.group_counters()?.last_session.saturating_add(1));
+        // A client of etcd may have chosen it for a lease.
+        while self.session(id)?.is_some() {
+            id += 1;
+        }
+        self.group_counters()?.last_session = id;
+        Ok(id)
+    }
+
+    pub(super) fn begin_session(&mut self, id: SessionId, ttl_ms: u64) -> Result<Session> {
+        let expires_at = self.now.saturating_add(ttl_ms);
+        let session = Session { ttl_ms, expires_at, items: 0 };
+        self.group_counters()?.sessions.added(expires_at);
+        self.store_session(id, session);
+        self.store.rows.put(Family::State, self.tables.timed(Table::SessionEnd, expires_at, id), Vec::new());
+        Ok(session)
     }
 
     /// Expires no sessions, so a late keepalive saves a session that is not yet removed.
@@ -177,19 +190,20 @@ impl ApplyContext<'_, '_> {
     }
 
     /// Ends a session and its items. The limit on items bounds this work.
-    fn end_session(&mut self, id: SessionId, session: Session) -> Result<()> {
+    pub(super) fn end_session(&mut self, id: SessionId, session: Session) -> Result<()> {
         let (from, to) = self.tables.items(id);
         let limit = usize::try_from(session.items.saturating_add(1)).unwrap_or(usize::MAX);
         let items = self.store.rows.first(Family::State, (&from, &to), limit)?;
         if items.len() as u64 != session.items {
             return Err(Error::corrupt("items of a session", "the counter does not match the rows"));
         }
+        let mut keys = Vec::new();
         for (row, _) in items {
             let mut parts = parts(&row);
             parts.u64()?;
             let (kind, name) = (parts.u8()?, parts.bytes()?);
             if kind == Item::Key as u8 {
-                self.remove_key(&name, true)?;
+                keys.push(name.into());
             } else {
                 let name = String::from_utf8(name)
                     .map_err(|_| Error::corrupt("items of a session", "a lock name is not UTF-8"))?;
@@ -201,6 +215,7 @@ impl ApplyContext<'_, '_> {
             }
             self.store.rows.delete(Family::State, row);
         }
+        self.remove_keys_of(id, keys)?;
         self.drop_end(id, session.expires_at)?;
         self.store.rows.delete(Family::State, self.tables.numbered(Table::Session, id));
         Ok(())

@@ -90,6 +90,7 @@ fn rules(rules: v1::QueueRules) -> Result<(QueueConfig, Bytes), Status> {
         key_unit_budget: None,
         key_byte_budget: None,
         finishes: false,
+        is_strict: false,
     };
     let spec = Spec { retry_ms: or(rules.retry_ms, DEFAULT_RETRY_MS) };
     let spec = serde_json::to_vec(&spec).map_err(|error| Status::internal(error.to_string()))?;

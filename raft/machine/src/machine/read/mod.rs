@@ -24,7 +24,7 @@ pub use self::{
     cluster::{ClusterInfo, NodeInfo, RemovedInfo, TokenInfo},
     find::Place,
     locks::{LockInfo, SessionInfo},
-    pending::PendingMessage,
+    pending::{PendingMessage, WaitingMessage},
     registry::{Events, Feed, KeyEntry, PastVersion, RegistryPage},
 };
 pub use self::{due::Outlook, shards::Outbox};

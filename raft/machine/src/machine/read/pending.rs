@@ -1,14 +1,15 @@
-//! Queries of leased messages.
+//! Queries of messages that are leased or waiting.
 
 use bytes::Bytes;
-use dolomedes_storage::Result;
+use dolomedes_storage::{Result, engine::Family};
 
 use super::{State, behind};
 use crate::{
     command::{Consumer, Fence, LogTime, MessageId, QueueId},
     machine::{
-        records::{Key, Leased, Record},
-        tables::Table,
+        records::{Key, Leased, Record, Stored},
+        rows::Rows,
+        tables::{Table, read_id, tail_id, under},
     },
 };
 
@@ -36,7 +37,66 @@ pub struct PendingMessage {
     pub priority: u8,
 }
 
+/// A message that is ready or delayed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WaitingMessage {
+    /// Its identity.
+    pub id: MessageId,
+    /// Its key.
+    pub key: Bytes,
+    /// Time until it can be delivered.
+    pub due_ms: u64,
+    /// Deliveries so far.
+    pub attempts: u32,
+    /// 0 to 9.
+    pub priority: u8,
+    /// The payload.
+    pub payload: Bytes,
+}
+
 impl State<'_> {
+    /// The first `limit` waiting messages: those of keys that are not leased as they would be delivered, then those of leased
+    /// keys, and then the delayed ones.
+    pub fn waiting(&self, queue: QueueId, limit: usize) -> Result<Vec<WaitingMessage>> {
+        let now = self.now()?;
+        let waiting = |id, key, due: LogTime, message: Stored| {
+            let Stored { attempts, priority, payload, .. } = message;
+            WaitingMessage { id, key, due_ms: due.saturating_sub(now), attempts, priority, payload }
+        };
+
+        let mut keys = Vec::new();
+        for (table, limit) in [(Table::Schedule, limit), (Table::Expiry, usize::MAX)] {
+            keys.extend(self.list(self.tables.all_of_queue(table, queue), limit, |mut parts, _| {
+                parts.u64()?;
+                parts.u64()?;
+                Ok(Bytes::from(parts.bytes()?))
+            })?);
+        }
+        let mut found = Vec::new();
+        for name in keys {
+            if found.len() == limit {
+                break;
+            }
+            let key = self.record::<Key>(&self.tables.of_key(Table::Key, queue, &name))?;
+            let Some(key) = key.filter(|key| key.ready > 0) else { continue };
+            let leased = self.record::<Leased>(&self.tables.of_key(Table::Leased, queue, &name))?.unwrap_or_default();
+            let (from, to) = under(self.tables.of_key(Table::Message, queue, &name));
+            let is_ready = |row: &[u8]| !tail_id(row).is_ok_and(|id| leased.0.contains_key(&id));
+            let room = (limit - found.len(), usize::MAX);
+            for (row, value) in Rows::new(self.reader).first_of(Family::State, (&from, &to), room, is_ready)? {
+                found.push(waiting(tail_id(&row)?, name.clone(), key.hold_until, Stored::decode(value)?));
+            }
+        }
+
+        let delayed = self.tables.all_of_queue(Table::Delayed, queue);
+        found.extend(self.list(delayed, limit - found.len(), |mut parts, value| {
+            parts.u64()?;
+            let (due, key) = (parts.u64()?, parts.bytes()?.into());
+            Ok(waiting(read_id(&mut parts)?, key, due, Stored::decode(value)?))
+        })?);
+        Ok(found)
+    }
+
     /// Up to `limit` leased messages following `after` (key, id), in that order.
     pub fn pending(
         &self,

@@ -8,15 +8,19 @@ use dolomedes_storage::{Result, engine::Family};
 
 use super::{CheckpointInfo, State, behind, checkpoint_info};
 use crate::{
-    command::{Change, Event, LogTime, Revision, SessionId},
+    command::{Change, Event, LogTime, Revision, SessionId, kv::{self, KeyRange, KeyValue}},
     machine::{
-        records::{Checkpoint, GroupCounters, PastCheckpoint, RegistryKey, decode_event},
+        kv::Draft,
+        records::{Checkpoint, GroupCounters, PastCheckpoint, decode_event, decode_key},
+        rows::Rows,
         tables::{Table, parts},
     },
 };
 
 /// Maximum events scanned per read, matching or not.
 const FEED_VISITS: u64 = 65_536;
+/// A read ends with the event at which it has scanned this many bytes.
+const FEED_BYTES: usize = 4 << 20;
 
 /// A key of the registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +56,8 @@ pub enum Feed {
     All,
     /// Registry keys with this prefix.
     Registry(Bytes),
+    /// Registry keys in a range, from the first [`kv::Call`] on.
+    Keys(KeyRange),
     /// Locks with this prefix.
     Locks(String),
     /// Checkpoints with this prefix.
@@ -66,11 +72,22 @@ impl Feed {
             (Feed::Registry(prefix), Change::Set { key, .. } | Change::Deleted { key, .. }) => {
                 key.starts_with(prefix)
             }
+            (_, Change::Keys(changes)) => changes.events.iter().any(|event| self.wants_key(event.key())),
             (Feed::Locks(prefix), Change::Granted { lock, .. } | Change::Released { lock, .. }) => {
                 lock.starts_with(prefix.as_str())
             }
             (Feed::Checkpoints(prefix), Change::Checkpoint { name, .. }) => name.starts_with(prefix.as_str()),
             _ => false,
+        }
+    }
+
+    /// Whether a change of this registry key matches.
+    pub fn wants_key(&self, key: &[u8]) -> bool {
+        match self {
+            Feed::All => true,
+            Feed::Registry(prefix) => key.starts_with(prefix),
+            Feed::Keys(range) => range.contains(key),
+            Feed::Locks(_) | Feed::Checkpoints(_) => false,
         }
     }
 }
@@ -118,8 +135,21 @@ impl State<'_> {
     /// A key of the registry.
     pub fn registry_key(&self, key: &[u8]) -> Result<Option<KeyEntry>> {
         let found = self.reader.get(Family::State, &self.tables.keyed(Table::Registry, key))?;
-        let found = found.map(RegistryKey::decode).transpose()?;
-        Ok(found.map(|found| key_entry(Bytes::copy_from_slice(key), found)))
+        found.map(|row| decode_key(Bytes::copy_from_slice(key), row).map(key_entry)).transpose()
+    }
+
+    /// The bytes of the registry and of the feed.
+    pub fn registry_bytes(&self) -> Result<u64> {
+        self.group_counters().map(|counters| counters.key_bytes + counters.feed_bytes)
+    }
+
+    /// Answers a request that writes nothing. `None` if it has to go through the log, because it is the first [`kv::Call`].
+    pub fn kv(&self, request: &kv::Request) -> Result<Option<kv::Outcome>> {
+        let counters = self.group_counters()?;
+        if counters.history_from == 0 {
+            return Ok(None);
+        }
+        Draft::read(&Rows::new(self.reader), self.tables, counters, self.now()?, request).map(Some)
     }
 
     /// The keys that begin with `prefix` and follow `after`, at most `limit`.
@@ -130,7 +160,7 @@ impl State<'_> {
             range.0 = range.0.max(behind(self.tables.keyed(Table::Registry, after)));
         }
         let keys = self.list(range, limit, |mut parts, value| {
-            Ok(key_entry(parts.bytes()?.into(), RegistryKey::decode(value)?))
+            decode_key(parts.bytes()?.into(), value).map(key_entry)
         })?;
         Ok(RegistryPage { revision, more: keys.len() == limit, keys })
     }
@@ -143,7 +173,7 @@ impl State<'_> {
         if from < oldest {
             return Ok(Events::Compacted { oldest });
         }
-        let (mut events, mut next, mut damage) = (Vec::new(), from, None);
+        let (mut events, mut next, mut damage, mut bytes) = (Vec::new(), from, None, 0);
         let (start, (_, end)) = (self.tables.numbered(Table::Event, from), self.tables.all(Table::Event));
         let last = from.saturating_add(FEED_VISITS).min(newest.saturating_add(1));
         if limit > 0 && from < last {
@@ -162,7 +192,8 @@ impl State<'_> {
                         return ControlFlow::Break(());
                     }
                 }
-                if events.len() == limit || next >= last {
+                bytes += value.len();
+                if events.len() == limit || next >= last || bytes >= FEED_BYTES {
                     return ControlFlow::Break(());
                 }
                 ControlFlow::Continue(())
@@ -209,10 +240,11 @@ impl State<'_> {
 }
 
 fn read_event(row: &[u8], value: &[u8]) -> Result<Event> {
-    decode_event(parts(row).u64()?, value.to_vec())
+    decode_event(parts(row).u64()?, value)
 }
 
-fn key_entry(key: Bytes, found: RegistryKey) -> KeyEntry {
-    let RegistryKey { created, revision, session, value } = found;
+fn key_entry(kv: KeyValue) -> KeyEntry {
+    let session = kv.session();
+    let KeyValue { key, value, create_revision: created, mod_revision: revision, .. } = kv;
     KeyEntry { key, value, created, revision, session }
 }

@@ -1,14 +1,17 @@
 //! Records of sessions, locks, the registry, checkpoints, the feed and idempotent clients.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dolomedes_storage::{
     Result,
     codec::{Decoder, Encoder},
 };
+use prost::Message as _;
 
 use super::{Record, Timeline, VERSION, VERSION_2, open, open_either};
 use crate::{
-    command::{Change, Event, Fence, LogTime, Retention, Revision, SessionId},
+    command::{Change, Event, Fence, LogTime, Retention, Revision, SessionId, kv::{self, KeyValue}},
     machine::limits,
 };
 
@@ -37,6 +40,9 @@ pub(in crate::machine) struct GroupCounters {
     pub(in crate::machine) nodes: u64,
     pub(in crate::machine) nodes_ever: u64,
     pub(in crate::machine) last_node: u64,
+    /// The first revision that a [`kv::Call`] may read, unless the feed has lost it. It is 0 until the first such call, and
+    /// until then every row has its first format.
+    pub(in crate::machine) history_from: Revision,
 }
 
 impl Default for GroupCounters {
@@ -56,13 +62,14 @@ impl Default for GroupCounters {
             nodes: 0,
             nodes_ever: 0,
             last_node: 0,
+            history_from: 0,
         }
     }
 }
 
 impl Record for GroupCounters {
     fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::versioned(VERSION);
+        let mut to = Encoder::versioned(if self.history_from == 0 { VERSION } else { VERSION_2 });
         to.uint(self.revision).uint(self.oldest).uint(self.feed_bytes);
         to.uint(self.retention.events).uint(self.retention.bytes);
         to.uint(self.last_fence).uint(self.last_session).uint(self.keys).uint(self.key_bytes);
@@ -70,11 +77,14 @@ impl Record for GroupCounters {
             timeline.encode(&mut to);
         }
         to.uint(self.nodes).uint(self.nodes_ever).uint(self.last_node);
+        if self.history_from > 0 {
+            to.uint(self.history_from);
+        }
         to.finish()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self> {
-        let mut from = open("record of counts", bytes)?;
+        let (format, mut from) = open_either("record of counts", bytes)?;
         let group_counters = Self {
             revision: from.uint()?,
             oldest: from.uint()?,
@@ -90,6 +100,7 @@ impl Record for GroupCounters {
             nodes: from.uint()?,
             nodes_ever: from.uint()?,
             last_node: from.uint()?,
+            history_from: if format >= VERSION_2 { from.uint()? } else { 0 },
         };
         from.finish()?;
         Ok(group_counters)
@@ -103,6 +114,13 @@ pub(in crate::machine) struct Session {
     pub(in crate::machine) expires_at: LogTime,
     /// Its rows in [`Table::SessionItem`](crate::machine::tables::Table::SessionItem).
     pub(in crate::machine) items: u64,
+}
+
+impl Session {
+    pub(in crate::machine) fn lease(&self, id: SessionId, now: LogTime) -> kv::Lease {
+        let (ttl, left) = (self.ttl_ms.div_ceil(1_000), self.expires_at.saturating_sub(now) / 1_000);
+        kv::Lease { id, ttl: ttl.cast_signed(), left: left.cast_signed(), keys: Vec::new() }
+    }
 }
 
 impl Record for Session {
@@ -190,30 +208,26 @@ impl Record for Lock {
     }
 }
 
-/// A key of the registry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::machine) struct RegistryKey {
-    pub(in crate::machine) created: Revision,
-    pub(in crate::machine) revision: Revision,
-    pub(in crate::machine) session: Option<SessionId>,
-    pub(in crate::machine) value: Bytes,
+/// The row of a key of the registry.
+pub(in crate::machine) fn encode_key(kv: &KeyValue, with_version: bool) -> Vec<u8> {
+    let mut to = Encoder::with_capacity(kv.value.len() + 40);
+    to.u8(if with_version { VERSION_2 } else { VERSION }).uint(kv.create_revision).uint(kv.mod_revision);
+    if with_version {
+        to.uint(kv.version);
+    }
+    to.option(kv.session(), |to, session| _ = to.uint(session)).raw(&kv.value);
+    to.finish()
 }
 
-impl RegistryKey {
-    pub(in crate::machine) fn encode(&self) -> Vec<u8> {
-        let mut to = Encoder::with_capacity(self.value.len() + 32);
-        to.u8(VERSION).uint(self.created).uint(self.revision);
-        to.option(self.session, |to, session| _ = to.uint(session)).raw(&self.value);
-        to.finish()
-    }
-
-    pub(in crate::machine) fn decode(row: Vec<u8>) -> Result<Self> {
-        let row = Bytes::from(row);
-        let mut from = open("registry record", &row)?;
-        let (created, revision) = (from.uint()?, from.uint()?);
-        let session = from.option(Decoder::uint)?;
-        Ok(Self { created, revision, session, value: row.slice(row.len() - from.remaining()..) })
-    }
+/// Reads what [`encode_key`] wrote. Without a version, a key that was changed counts as changed once.
+pub(in crate::machine) fn decode_key(key: Bytes, row: Vec<u8>) -> Result<KeyValue> {
+    let row = Bytes::from(row);
+    let (format, mut from) = open_either("registry record", &row)?;
+    let (create_revision, mod_revision) = (from.uint()?, from.uint()?);
+    let version = if format >= VERSION_2 { from.uint()? } else { 1 + u64::from(mod_revision > create_revision) };
+    let lease = from.option(Decoder::uint)?.unwrap_or(0);
+    let value = row.slice(row.len() - from.remaining()..);
+    Ok(KeyValue { key, create_revision, mod_revision, version, value, lease })
 }
 
 /// The value of an event's row; its key has the revision.
@@ -236,25 +250,26 @@ pub(in crate::machine) fn encode_event(event: &Event) -> Vec<u8> {
         Change::Checkpoint { name, version, removed } => {
             to.u8(5).str(name).uint(*version).bool(*removed);
         }
+        Change::Keys(changes) => _ = to.u8(6).bytes(&changes.encode_to_vec()),
     }
     to.finish()
 }
 
 /// Reads what [`encode_event`] wrote.
-pub(in crate::machine) fn decode_event(revision: Revision, row: Vec<u8>) -> Result<Event> {
-    let row = Bytes::from(row);
-    let mut from = open("event", &row)?;
+pub(in crate::machine) fn decode_event(revision: Revision, row: &[u8]) -> Result<Event> {
+    let mut from = open("event", row)?;
     let (index, at) = (from.uint()?, from.uint()?);
     let change = match from.u8()? {
         1 => {
-            let key = row.slice_ref(from.bytes()?);
+            let key = Bytes::copy_from_slice(from.bytes()?);
             let session = from.option(Decoder::uint)?;
-            Change::Set { key, value: row.slice_ref(from.bytes()?), session }
+            Change::Set { key, value: Bytes::copy_from_slice(from.bytes()?), session }
         }
-        2 => Change::Deleted { key: row.slice_ref(from.bytes()?), session: from.option(Decoder::uint)? },
+        2 => Change::Deleted { key: Bytes::copy_from_slice(from.bytes()?), session: from.option(Decoder::uint)? },
         3 => Change::Granted { lock: from.str()?.into(), session: from.uint()?, fence: from.uint()? },
         4 => Change::Released { lock: from.str()?.into(), session: from.uint()?, fence: from.uint()? },
         5 => Change::Checkpoint { name: from.str()?.into(), version: from.uint()?, removed: from.bool()? },
+        6 => Change::Keys(Arc::new(kv::Changes::decode(from.bytes()?).map_err(|_| from.error("malformed changes"))?)),
         _ => return Err(from.error("unknown event kind").into()),
     };
     from.finish()?;

@@ -23,8 +23,7 @@ use crate::{
 pub(super) use self::{
     cluster::{Cluster, Node, RemovedNode, Token, VotersRow},
     coordination::{
-        Checkpoint, Client, GroupCounters, Holder, Item, Lock, NumberRow, PastCheckpoint, RegistryKey,
-        Session, decode_event, encode_event,
+        Checkpoint, Client, GroupCounters, Holder, Item, Lock, NumberRow, PastCheckpoint, Session, decode_event, decode_key, encode_event, encode_key,
     },
     leased::{Delivery, Leased},
     shard::Shard,
@@ -550,6 +549,17 @@ impl Stored {
     /// The number of failed attempts, assuming that the last delivery has ended.
     pub(super) fn failures(&self) -> u32 {
         self.attempts.saturating_sub(self.lost).saturating_sub(self.free)
+    }
+
+    /// Whether it has used up its attempts, assuming that the last delivery has ended.
+    pub(super) fn is_spent(&self, config: &QueueConfig) -> bool {
+        let lost = if config.is_strict { self.lost } else { 0 };
+        self.failures().saturating_add(lost) >= config.max_attempts
+    }
+
+    /// Whether it may be what ends its consumers, and is on its last attempt. Delivered alone, it takes no other with it.
+    pub(super) fn is_suspect(&self, config: &QueueConfig) -> bool {
+        config.is_strict && self.lost > 0 && self.is_spent(config)
     }
 
     fn write(&self, to: &mut Encoder) {
