@@ -42,6 +42,9 @@ const MAX_REQUESTS: u32 = 256;
 /// The same for another node, which passes on the watches and lock waits of all its clients.
 const MAX_PASSED_ON: u32 = 65_536;
 
+/// The same on the etcd port, whose clients share one connection among all their threads.
+const MAX_ON_OTHER_PORT: u32 = 16_384;
+
 /// Timeout for the TLS handshake, and again for the first request, so that unused connections are closed.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -64,7 +67,7 @@ const WITHOUT_TLS: &str =
 const PEER_PATHS: &str = "/dolomedes.peer.";
 
 /// The starts of the paths that only a client with a seat may call. The others are for operators too.
-const CLIENT_PATHS: [&str; 9] = [
+const CLIENT_PATHS: [&str; 11] = [
     "/dolomedes.v1.Queues/",
     "/dolomedes.v1.Registry/",
     "/dolomedes.v1.Locks/",
@@ -74,10 +77,12 @@ const CLIENT_PATHS: [&str; 9] = [
     "/dolomedes.v1.History/",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.",
+    "/etcdserverpb.",
+    "/v3lockpb.",
 ];
 
 /// The streams that a client can resume.
-const WATCH_PATHS: [&str; 2] = ["/dolomedes.v1.Registry/Watch", "/dolomedes.v1.Checkpoints/WatchCheckpoints"];
+const WATCH_PATHS: [&str; 3] = ["/dolomedes.v1.Registry/Watch", "/dolomedes.v1.Checkpoints/WatchCheckpoints", "/etcdserverpb.Watch/Watch"];
 
 /// Maximum size of a header list, in bytes.
 const MAX_HEADERS: u32 = 16 << 10;
@@ -100,6 +105,17 @@ pub fn serve(
 ) -> BoxFuture<'static, io::Result<()>> {
     // Boxing compiles the future in this crate and not in its caller, which is optimized less.
     Box::pin(accept_all(listener, routes, security, clients, shutdown))
+}
+
+/// Serves prepared `routes` on a connection of a port that no member uses. After `stopping`, it takes no new request.
+pub fn serve_client(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    pass: Arc<Pass>,
+    routes: Routes,
+    stopping: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let origin = Origin { pass, connection: PeerConnection::new(None), entrance: Entrance::OtherPort };
+    Box::pin(serve_http2(stream, Services { routes, clients: Handle::current() }, origin, stopping))
 }
 
 async fn accept_all(
@@ -175,7 +191,7 @@ async fn serve_connection(
     stopping: CancellationToken,
 ) {
     let Security::Mutual(tls) = security else {
-        let origin = Origin { pass, connection: PeerConnection::new(None), may_be_member: true };
+        let origin = Origin { pass, connection: PeerConnection::new(None), entrance: Entrance::Member };
         return serve_http2(Socket::new(tcp), services, origin, stopping).await;
     };
     match tokio::time::timeout(HANDSHAKE_DEADLINE, speaks_tls(&tcp)).await {
@@ -193,8 +209,8 @@ async fn serve_connection(
             let certificates = stream.get_ref().1.peer_certificates();
             let shown = certificates.and_then(|chain| chain.first()).map(|first| first.clone().into_owned());
             let (has_certificate, draining) = (shown.is_some(), stopping.child_token());
-            let origin =
-                Origin { pass, connection: PeerConnection::new(shown), may_be_member: has_certificate };
+            let entrance = if has_certificate { Entrance::Member } else { Entrance::Client };
+            let origin = Origin { pass, connection: PeerConnection::new(shown), entrance };
             tokio::select! {
                 biased;
                 () = epoch.drain(&draining), if has_certificate => {}
@@ -255,14 +271,22 @@ async fn linger(mut tcp: Socket) -> io::Result<()> {
 struct Origin {
     pass: Arc<Pass>,
     connection: PeerConnection,
-    /// Whether it has a certificate of the cluster, or needs none.
-    may_be_member: bool,
+    entrance: Entrance,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Entrance {
+    /// It has a certificate of the cluster, or needs none.
+    Member,
+    Client,
+    /// Its clients connect long before their first request.
+    OtherPort,
 }
 
 impl Origin {
     fn caller(&self, request: &hyper::Request<Incoming>) -> Caller {
         let path = request.uri().path();
-        if self.may_be_member
+        if self.entrance == Entrance::Member
             && (path.starts_with(PEER_PATHS) || request.headers().contains_key(CALLING_NODE))
         {
             Caller::Member
@@ -281,7 +305,12 @@ where
     let Services { routes, clients } = services;
     let executor = Executor { clients, is_from_client: Arc::default() };
     let requested = Arc::new(Notify::new());
-    let max_requests = if origin.may_be_member { MAX_PASSED_ON } else { MAX_REQUESTS };
+    let entrance = origin.entrance;
+    let max_requests = match entrance {
+        Entrance::Member => MAX_PASSED_ON,
+        Entrance::Client => MAX_REQUESTS,
+        Entrance::OtherPort => MAX_ON_OTHER_PORT,
+    };
     let answer = service_fn({
         let stopping = stopping.clone();
         let is_from_client = Arc::clone(&executor.is_from_client);
@@ -316,7 +345,7 @@ where
         _ = serving.as_mut() => return,
         () = requested.notified() => {}
         () = stopping.cancelled() => {}
-        () = tokio::time::sleep(HANDSHAKE_DEADLINE) => return,
+        () = tokio::time::sleep(HANDSHAKE_DEADLINE), if entrance != Entrance::OtherPort => return,
     }
     let rest = async move {
         tokio::select! {

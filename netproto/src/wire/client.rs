@@ -495,6 +495,7 @@ of_queue! {
     RenewRequest: queue,
     CompleteRequest: queue,
     PendingRequest: queue,
+    PeekRequest: queue,
     DeadRequest: queue,
     RedriveRequest: queue,
     ReplayRequest: queue,

@@ -23,7 +23,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// How a queue is consumed.
 #[derive(Clone, Copy, Debug)]
 pub struct DeliveryOptions {
-    /// The consumer id, unique among concurrent consumers. Reusing it after a restart ends the earlier leases.
+    /// The consumer id, unique among concurrent consumers. Reusing it after a restart ends the earlier leases. With 0, the
+    /// cluster chooses one.
     pub consumer: u64,
     /// Maximum number of messages in flight (granted but not completed), from 1 to 65,536.
     pub in_hand: u32,
@@ -222,6 +223,7 @@ impl Deliveries {
     async fn open(&mut self) -> Result<(), ClientError> {
         self.granted.clear();
         self.consumer = self.client.attach(&self.queue, self.options.consumer).await?;
+        self.options.consumer = self.consumer.number;
         let subscription = Subscription {
             queue: self.queue.clone(),
             consumer: Some(self.consumer),

@@ -32,6 +32,11 @@ pub trait WatchBatch: Sized {
 
     /// Returns the changes and the revision to resume from.
     fn take(self) -> (Vec<Self::Change>, u64);
+
+    /// Whether the next response has more changes of the last revision in this one.
+    fn is_partial(&self) -> bool {
+        false
+    }
 }
 
 impl WatchBatch for WatchReply {
@@ -44,6 +49,10 @@ impl WatchBatch for WatchReply {
 
     fn take(self) -> (Vec<Change>, u64) {
         (self.changes, self.next)
+    }
+
+    fn is_partial(&self) -> bool {
+        self.changes.last().is_some_and(|change| change.revision == self.next)
     }
 }
 
@@ -70,6 +79,8 @@ pub struct Watch<T = WatchReply> {
     prefix: Bytes,
     next: u64,
     stream: Option<Streaming<T>>,
+    /// Responses that wait for the rest of their revision.
+    partial: Vec<T>,
 }
 
 impl<T: WatchBatch> Watch<T> {
@@ -87,9 +98,13 @@ impl<T: WatchBatch> Watch<T> {
                 }
             };
             match self.client.with_refresh(stream.message()).await {
+                Ok(Some(reply)) if reply.is_partial() => self.partial.push(reply),
                 Ok(Some(reply)) => {
-                    let (changes, next) = reply.take();
-                    self.next = next;
+                    let mut changes = Vec::new();
+                    for (part, next) in self.partial.drain(..).chain([reply]).map(T::take) {
+                        changes.extend(part);
+                        self.next = next;
+                    }
                     if !changes.is_empty() {
                         return Ok(changes);
                     }
@@ -98,7 +113,7 @@ impl<T: WatchBatch> Watch<T> {
                     return Err(ClientError::Refused(status));
                 }
                 // The member is down or no longer the leader. Resume on another.
-                Ok(None) | Err(_) => self.stream = None,
+                Ok(None) | Err(_) => (self.stream, self.partial) = (None, Vec::new()),
             }
         }
     }
@@ -178,7 +193,7 @@ impl Client {
             }
             from => from,
         };
-        Ok(Watch { client: self.clone(), prefix, next, stream: None })
+        Ok(Watch { client: self.clone(), prefix, next, stream: None, partial: Vec::new() })
     }
 
     /// Sets a checkpoint, or removes it, if its version is `expect`; keeps `keep` versions.
@@ -236,6 +251,6 @@ impl Client {
             0 => self.get_checkpoint(prefix).await?.revision + 1,
             from => from,
         };
-        Ok(Watch { client: self.clone(), prefix: prefix.to_owned().into(), next, stream: None })
+        Ok(Watch { client: self.clone(), prefix: prefix.to_owned().into(), next, stream: None, partial: Vec::new() })
     }
 }

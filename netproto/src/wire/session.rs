@@ -11,7 +11,7 @@ use tonic::{Response, Status};
 use super::{
     Client, ClientError, Connection,
     v1::{
-        AcquireRequest, CloseSessionRequest, DescribeLockRequest, KeepAliveRequest, LockDescription,
+        AcquireRequest, CloseSessionRequest, DescribeLockRequest, KeepAliveRequest, ListLocksRequest, LockDescription, NamedLock, OpenSessionReply,
         OpenSessionRequest, ReleaseRequest, locks_client::LocksClient,
     },
 };
@@ -168,21 +168,25 @@ impl Client {
     /// # Errors
     /// See [`with_members`](Self::with_members).
     pub async fn open_session(&self, ttl: Duration) -> Result<Session, ClientError> {
-        let operation = self.operation(META);
-        let request = OpenSessionRequest {
-            ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
-            operation: Some(operation.id()),
-        };
         let opened = Instant::now();
-        let reply = self
-            .locks(request, |mut client, request| async move { client.open_session(request).await })
-            .await?;
-        operation.answered();
+        let reply = self.open_expiring_session(ttl).await?;
         let ttl = Duration::from_millis(reply.ttl_ms);
         let (renewed, until) = watch::channel(opened + ttl);
         let keeper = tokio::spawn(keep_alive(self.clone(), reply.session, ttl, renewed));
         let inner = Inner { client: self.clone(), number: reply.session, until, keeper };
         Ok(Session { inner: Arc::new(inner) })
+    }
+
+    /// Opens a session that gets no keepalives, and so ends after `ttl`.
+    pub async fn open_expiring_session(&self, ttl: Duration) -> Result<OpenSessionReply, ClientError> {
+        let operation = self.operation(META);
+        let request = OpenSessionRequest {
+            ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+            operation: Some(operation.id()),
+        };
+        let reply = self.locks(request, |mut client, request| async move { client.open_session(request).await }).await?;
+        operation.answered();
+        Ok(reply)
     }
 
     /// Ends a session.
@@ -208,6 +212,12 @@ impl Client {
     pub async fn describe_lock(&self, lock: &str) -> Result<LockDescription, ClientError> {
         let request = DescribeLockRequest { lock: lock.to_owned() };
         self.locks(request, |mut client, request| async move { client.describe_lock(request).await }).await
+    }
+
+    /// A page of the held locks whose names begin with `prefix` and follow `after`. The last page is empty.
+    pub async fn list_locks(&self, prefix: &str, after: &str) -> Result<Vec<NamedLock>, ClientError> {
+        let request = ListLocksRequest { prefix: prefix.to_owned(), after: after.to_owned() };
+        Ok(self.locks(request, |mut client, request| async move { client.list_locks(request).await }).await?.locks)
     }
 }
 

@@ -1,4 +1,4 @@
-//! `dolomedes lock`: runs a command under a lock, or shows a lock's holder.
+//! `dolomedes lock`: runs a command under a lock, or shows the holders of locks.
 
 use std::{
     ffi::OsString,
@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
-use dolomedes_netproto::wire::Lock;
+use dolomedes_netproto::wire::{Lock, v1::LockDescription};
 use dolomedes_options::units;
 use serde_json::json;
 use tokio::process::Command;
@@ -59,6 +59,17 @@ enum LockCommand {
         #[arg(long)]
         json: bool,
     },
+    /// List the locks that are held
+    List {
+        #[command(flatten)]
+        to: To,
+        /// Only names with this prefix
+        #[arg(default_value = "")]
+        prefix: String,
+        /// Print one JSON object per lock
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 /// Runs the command.
@@ -77,24 +88,21 @@ pub(super) fn run(args: LockArgs) -> anyhow::Result<Exit> {
 async fn execute(command: LockCommand) -> anyhow::Result<Exit> {
     match command {
         LockCommand::Show { to, name, json } => {
-            let lock = to.client()?.describe_lock(&name).await?;
-            let free = lock.fence == 0;
-            let text = match (json, free) {
-                (true, _) => json!({
-                    "lock": name,
-                    "holder": (!free).then_some(lock.holder),
-                    "fence": (!free).then_some(lock.fence),
-                    "waiters": lock.waiters,
-                })
-                .to_string(),
-                (false, true) => format!("{name} is free"),
-                (false, false) => format!(
-                    "{name} is held by session {} with fencing token {}; {} waiting",
-                    lock.holder, lock.fence, lock.waiters
-                ),
-            };
-            writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
+            show(&name, to.client()?.describe_lock(&name).await?, json)?;
             Ok(Exit::Done)
+        }
+        LockCommand::List { to, prefix, json } => {
+            let (client, mut after) = (to.client()?, String::new());
+            loop {
+                let page = client.list_locks(&prefix, &after).await?;
+                if page.is_empty() {
+                    return Ok(Exit::Done);
+                }
+                for named in page {
+                    show(&named.name, named.lock.unwrap_or_default(), json)?;
+                    after = named.name;
+                }
+            }
         }
         LockCommand::Run { to, wait, ttl, name, command } => {
             ensure!(
@@ -116,6 +124,25 @@ async fn execute(command: LockCommand) -> anyhow::Result<Exit> {
             ending
         }
     }
+}
+
+fn show(name: &str, lock: LockDescription, json: bool) -> anyhow::Result<()> {
+    let free = lock.fence == 0;
+    let text = match (json, free) {
+        (true, _) => json!({
+            "lock": name,
+            "holder": (!free).then_some(lock.holder),
+            "fence": (!free).then_some(lock.fence),
+            "waiters": lock.waiters,
+        })
+        .to_string(),
+        (false, true) => format!("{name} is free"),
+        (false, false) => format!(
+            "{} is held by session {} with fencing token {}; {} waiting",
+            name.replace(char::is_control, " "), lock.holder, lock.fence, lock.waiters
+        ),
+    };
+    writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
 }
 
 async fn run_under(lock: &Lock, mut lease: Lease, name: &str, words: &[OsString]) -> anyhow::Result<Exit> {

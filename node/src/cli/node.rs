@@ -127,6 +127,8 @@ pub(super) struct NodeArgs {
     api: web::ApiFlags,
     #[command(flatten)]
     redis: dolomedes_resp::RedisArgs,
+    #[command(flatten)]
+    etcd: api::etcd::EtcdArgs,
     /// Whether HTTP callers on this machine act as the operator.
     #[arg(skip)]
     without_tokens: bool,
@@ -222,7 +224,8 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
     args.snapshots.as_deref().map(open_store).transpose()?;
 
     let http = web::Server::start(&args.http).await?;
-    let redis = dolomedes_resp::Port::bind(&args.redis, args.insecure).await?;
+    let redis = dolomedes_resp::bind(&args.redis, args.insecure).await?;
+    let etcd = api::etcd::bind(&args.etcd, args.insecure).await?;
     let NodeArgs { data_dir, listen, advertise, join, token, worker, insecure, groups, voters, .. } = args;
     let mut startup =
         startup::Options { data_dir, listen, advertise, join, token, worker, insecure, groups, voters };
@@ -288,7 +291,8 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
         http.attach_api(web::Api::new(routes.clone(), &args.api, &policy, &server, clock)?);
         http.attach(if args.without_tokens { backend.without_tokens(node.dir().path())? } else { backend });
     }
-    let redis = redis.map(|port| port.serve(server.clone(), &advertise));
+    let redis = redis.map(|port| dolomedes_resp::serve(port, &server, &advertise));
+    let etcd = etcd.map(|port| api::etcd::serve(port, &server, &advertise));
     let stopping = CancellationToken::new();
     let serving =
         peer_runtime.spawn(peer::serve(listener, routes, security, Handle::current(), stopping.clone()));
@@ -324,8 +328,8 @@ async fn serve(args: NodeArgs, peer_runtime: Handle) -> anyhow::Result<Exit> {
             std::process::exit(1);
         });
     }
-    if let Some(redis) = redis {
-        redis.stop().await;
+    for port in [redis, etcd].into_iter().flatten() {
+        port.stop().await;
     }
     if startup.worker && ending.is_ok() {
         Box::pin(worker::leave(&node, &server.supervisor)).await;

@@ -1,13 +1,14 @@
 //! `dolomedes registry` and `dolomedes checkpoint`: linearizable keys and versioned checkpoints.
 
-use std::io::Write as _;
+use std::{io::Write as _, time::Duration};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use dolomedes_netproto::wire::v1::{self, condition::Condition::Held, operation::Operation as Op};
+use dolomedes_netproto::wire::{Client, v1::{self, condition::Condition::Held, operation::Operation as Op}};
+use dolomedes_raft::machine::limits::TTL_MS;
 use serde_json::{Value, json};
 
-use super::{Exit, to::To};
+use super::{Exit, Usage, to::To};
 
 /// Keys per page.
 const PAGE: u32 = 100;
@@ -37,6 +38,9 @@ enum RegistryCommand {
         /// Only if the key has this revision; 0 means that it must not exist
         #[arg(long, value_name = "REVISION")]
         expect: Option<u64>,
+        /// Delete the key after this long, unless it is set again; at most 24h
+        #[arg(long, value_name = "DURATION", value_parser = super::time::time)]
+        ttl: Option<u64>,
         #[command(flatten)]
         guard: Guard,
         /// Key
@@ -205,14 +209,18 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
             let found = found.with_context(|| format!("key `{name}` does not exist"))?;
             say(&if json { key(&found).to_string() } else { text(&found.value) })?;
         }
-        RegistryCommand::Set { to, expect, guard, key, value } => {
-            let set = v1::SetKey { key: key.clone().into(), value: value.into(), expect, session: 0 };
-            let revision = write(&to, guard, &key, Op::Set(set)).await?;
-            say(&revision.to_string())?;
+        RegistryCommand::Set { to, expect, ttl, guard, key, value } => {
+            let (client, mut session) = (to.client()?, 0);
+            if let Some(ms) = ttl {
+                ensure!((1..=TTL_MS).contains(&ms), Usage(anyhow!("--ttl: expected 1ms to 24h")));
+                session = client.open_expiring_session(Duration::from_millis(ms)).await?.session;
+            }
+            let set = v1::SetKey { key: key.clone().into(), value: value.into(), expect, session };
+            say(&write(&client, guard, &key, Op::Set(set)).await?.to_string())?;
         }
         RegistryCommand::Delete { to, expect, guard, key } => {
             let delete = v1::DeleteKey { key: key.clone().into(), expect };
-            if write(&to, guard, &key, Op::Delete(delete)).await? == 0 {
+            if write(&to.client()?, guard, &key, Op::Delete(delete)).await? == 0 {
                 bail!("key `{key}` does not exist");
             }
         }
@@ -253,10 +261,10 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
 }
 
 /// Applies one change and returns its revision.
-async fn write(to: &To, guard: Guard, key: &str, operation: Op) -> anyhow::Result<u64> {
+async fn write(client: &Client, guard: Guard, key: &str, operation: Op) -> anyhow::Result<u64> {
     let operation = v1::Operation { operation: Some(operation) };
     let held = guard.held.clone().map(|held| v1::Condition { condition: Some(Held(held)) });
-    let reply = to.client()?.txn(held.into_iter().collect(), vec![operation]).await?;
+    let reply = client.txn(held.into_iter().collect(), vec![operation]).await?;
     match reply.revisions.first() {
         Some(revision) if reply.written => Ok(*revision),
         _ if reply.failed == 0 && guard.held.is_some() => {

@@ -1,13 +1,13 @@
 //! The gRPC service for sessions and locks, which are stored in group 0.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use dolomedes_netproto::wire::v1::{self, locks_client::LocksClient, locks_server::Locks};
 use dolomedes_raft::{
     cluster::META,
     command::{Acquired, Command, Reply},
     group::Group,
-    machine::read::State,
+    machine::read::{LockInfo, State},
 };
 use tokio::time::Instant;
 use tonic::{Request, Status};
@@ -16,13 +16,12 @@ use super::{Answer, Api, read, submit, there, unexpected};
 use crate::service::{Feeds, LockEvent, deposed};
 
 const DEFAULT_TTL_MS: u64 = 10_000;
+/// Locks per page.
+const MAX_LOCKS: usize = 1_000;
 /// Longest wait of one Acquire.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-pub(super) struct LockService {
-    pub(super) api: Api,
-    pub(super) feeds: Arc<Feeds>,
-}
+pub(super) struct LockService(pub(super) Api);
 
 #[tonic::async_trait]
 impl Locks for LockService {
@@ -33,7 +32,7 @@ impl Locks for LockService {
             let Reply::Session(session) = reply else { return Err(unexpected(&reply)) };
             Ok(v1::OpenSessionReply { session, ttl_ms })
         };
-        self.api.rpc.serve(META, request, here, there!(LocksClient.open_session)).await
+        self.0.rpc.serve(META, request, here, there!(LocksClient.open_session)).await
     }
 
     async fn keep_alive(&self, request: Request<v1::KeepAliveRequest>) -> Answer<v1::KeepAliveReply> {
@@ -42,7 +41,7 @@ impl Locks for LockService {
             let Reply::Kept(alive) = reply else { return Err(unexpected(&reply)) };
             Ok(v1::KeepAliveReply { alive })
         };
-        self.api.rpc.serve(META, request, here, there!(LocksClient.keep_alive)).await
+        self.0.rpc.serve(META, request, here, there!(LocksClient.keep_alive)).await
     }
 
     async fn close_session(
@@ -53,13 +52,13 @@ impl Locks for LockService {
             submit(&group, Command::CloseSession { session: request.session }, None).await?;
             Ok(v1::CloseSessionReply {})
         };
-        self.api.rpc.serve(META, request, here, there!(LocksClient.close_session)).await
+        self.0.rpc.serve(META, request, here, there!(LocksClient.close_session)).await
     }
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Answer<v1::AcquireReply> {
-        let feeds = self.feeds.clone();
+        let feeds = self.0.feeds.clone();
         let here = |group: Group, request| async move { acquire(&group, request, &feeds).await };
-        self.api.rpc.serve(META, request, here, there!(LocksClient.acquire)).await
+        self.0.rpc.serve(META, request, here, there!(LocksClient.acquire)).await
     }
 
     async fn release(&self, request: Request<v1::ReleaseRequest>) -> Answer<v1::ReleaseReply> {
@@ -70,20 +69,29 @@ impl Locks for LockService {
             let Reply::Released(released) = reply else { return Err(unexpected(&reply)) };
             Ok(v1::ReleaseReply { released })
         };
-        self.api.rpc.serve(META, request, here, there!(LocksClient.release)).await
+        self.0.rpc.serve(META, request, here, there!(LocksClient.release)).await
     }
 
     async fn describe_lock(&self, request: Request<v1::DescribeLockRequest>) -> Answer<v1::LockDescription> {
         let here = |group: Group, request: v1::DescribeLockRequest| async move {
             let found = read(&group, move |state| state.lock(&request.lock)).await?;
-            Ok(found.map_or_else(v1::LockDescription::default, |lock| v1::LockDescription {
-                holder: lock.session,
-                fence: lock.fence,
-                waiters: lock.waiters,
-            }))
+            Ok(found.map_or_default(describe))
         };
-        self.api.rpc.serve(META, request, here, there!(LocksClient.describe_lock)).await
+        self.0.rpc.serve(META, request, here, there!(LocksClient.describe_lock)).await
     }
+
+    async fn list_locks(&self, request: Request<v1::ListLocksRequest>) -> Answer<v1::ListLocksReply> {
+        let here = |group: Group, request: v1::ListLocksRequest| async move {
+            let found = read(&group, move |state| state.locks(&request.prefix, Some(&request.after), MAX_LOCKS)).await?;
+            let named = |lock: LockInfo| v1::NamedLock { name: lock.name.clone(), lock: Some(describe(lock)) };
+            Ok(v1::ListLocksReply { locks: found.into_iter().map(named).collect() })
+        };
+        self.0.rpc.serve(META, request, here, there!(LocksClient.list_locks)).await
+    }
+}
+
+fn describe(lock: LockInfo) -> v1::LockDescription {
+    v1::LockDescription { holder: lock.session, fence: lock.fence, waiters: lock.waiters }
 }
 
 pub(super) async fn acquire(
@@ -134,6 +142,8 @@ pub(super) async fn acquire(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use dolomedes_netproto::wire::v1::AcquireRequest;
     use dolomedes_raft::{
         command::{Command, Reply},
@@ -165,8 +175,8 @@ mod tests {
         group.submit(Command::Release { lock: "l".into(), session: first, fence: None }).await.unwrap();
         assert!(fence(second).await > released);
 
-        let (granted, (events, _)) = tokio::join!(biased; fence(first), feeds.read_on(&group, 1));
-        assert_eq!((granted, events), (0, 3));
+        let (granted, (next, _)) = tokio::join!(biased; fence(first), feeds.read_on(&group, 1));
+        assert_eq!((granted, next), (0, 4));
         drop(group);
         node.close().await.unwrap();
     }

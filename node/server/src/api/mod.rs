@@ -6,6 +6,7 @@ mod authority;
 mod cluster;
 pub mod describe;
 mod disk;
+pub mod etcd;
 mod history;
 mod jobs;
 mod locks;
@@ -13,6 +14,7 @@ mod monitor;
 mod nodes;
 mod page;
 mod placement;
+pub mod port;
 mod problems;
 mod queues;
 mod readers;
@@ -24,7 +26,7 @@ mod scaling;
 mod snapshots;
 mod tokens;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use dolomedes_netproto::peer::Security;
 use dolomedes_options::clock::Clock;
@@ -40,7 +42,7 @@ use crate::{
     rpc::{
         Answer, FORWARDED, Forwarder, failed, judge, pass_stream_on, read, refused, submit, there, unexpected,
     },
-    service::{Error, Tokens, Wakes, streams::Streams},
+    service::{Error, Feeds, Tokens, Wakes, streams::Streams},
     supervisor::{Supervisor, Table},
     timetable::Timetable,
 };
@@ -60,6 +62,8 @@ pub struct Api {
     timetable: Arc<Timetable>,
     rpc: Arc<Forwarder>,
     wakes: Arc<Wakes>,
+    feeds: Arc<Feeds>,
+    etcd_url: Arc<OnceLock<String>>,
     notices: Arc<jobs::notices::Work>,
     /// The cluster's CA; `None` in an insecure cluster.
     authority: Option<Arc<Authority>>,
@@ -86,6 +90,8 @@ dolomedes_raft::thread_safe!(Api {
     timetable,
     rpc,
     wakes,
+    feeds,
+    etcd_url,
     notices,
     authority
 });
@@ -118,6 +124,8 @@ impl Api {
             timetable,
             rpc,
             wakes,
+            feeds: Feeds::new(),
+            etcd_url: Arc::default(),
             notices,
             authority,
             tokens,

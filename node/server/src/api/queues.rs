@@ -174,6 +174,10 @@ impl Queues for QueueService {
         on_leader!(self.pending(request.queue), here)
     }
 
+    async fn peek(&self, request: Request<v1::PeekRequest>) -> Answer<v1::PeekReply> {
+        on_leader!(self.peek(request.queue), rows::peek)
+    }
+
     async fn replay(&self, request: Request<v1::ReplayRequest>) -> Answer<v1::ReplayReply> {
         let here = async |group, request| rows::replay(&group, request, &self.0.wakes).await;
         on_leader!(self.replay(request.queue), here)

@@ -1,8 +1,5 @@
 //! The gRPC services for the registry and checkpoints, which are stored in group 0.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{
     self, checkpoints_client::CheckpointsClient, checkpoints_server::Checkpoints,
     registry_client::RegistryClient, registry_server::Registry,
@@ -18,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use super::{Answer, Api, page, read, readers, submit, there, unexpected};
-use crate::service::{Changes, Feeds, Watch};
+use crate::service::{Changes, Watch};
 
 /// Maximum number of keys per page.
 const MAX_KEYS: u32 = 1_000;
@@ -27,20 +24,14 @@ const MAX_VERSIONS: u32 = 100;
 /// Number of buffered messages per watch. A full buffer pauses reading the feed.
 const WATCH_BUFFER: usize = 1;
 
-pub(super) struct RegistryService {
-    pub(super) api: Api,
-    pub(super) feeds: Arc<Feeds>,
-}
+pub(super) struct RegistryService(pub(super) Api);
 
-pub(super) struct CheckpointService {
-    pub(super) api: Api,
-    pub(super) feeds: Arc<Feeds>,
-}
+pub(super) struct CheckpointService(pub(super) Api);
 
 #[tonic::async_trait]
 impl Registry for RegistryService {
     async fn txn(&self, request: Request<v1::TxnRequest>) -> Answer<v1::TxnReply> {
-        self.api.rpc.serve(META, request, txn, there!(RegistryClient.txn)).await
+        self.0.rpc.serve(META, request, txn, there!(RegistryClient.txn)).await
     }
 
     async fn get(&self, request: Request<v1::GetRequest>) -> Answer<v1::GetReply> {
@@ -48,7 +39,7 @@ impl Registry for RegistryService {
             let found = read(&group, move |state| state.registry_key(&request.key)).await?;
             Ok(v1::GetReply { key: found.map(key) })
         };
-        self.api.rpc.serve(META, request, here, there!(RegistryClient.get)).await
+        self.0.rpc.serve(META, request, here, there!(RegistryClient.get)).await
     }
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListReply> {
@@ -65,35 +56,45 @@ impl Registry for RegistryService {
             })
             .await
         };
-        self.api.rpc.serve(META, request, here, there!(RegistryClient.list)).await
+        self.0.rpc.serve(META, request, here, there!(RegistryClient.list)).await
     }
 
     type WatchStream = ReceiverStream<Result<v1::WatchReply, Status>>;
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Answer<Self::WatchStream> {
-        let feeds = self.feeds.clone();
+        let feeds = self.0.feeds.clone();
         let here = |group: Group, request: v1::WatchRequest| async move {
-            let watch = Watch::start(group, feeds, Feed::Registry(request.prefix), request.from).await?;
-            Ok(stream(watch, |Changes { events, next }| v1::WatchReply {
-                changes: events.into_iter().filter_map(change).collect(),
-                next,
-            }))
+            let feed = Feed::Registry(request.prefix);
+            let watch = Watch::start(group, feeds, feed.clone(), request.from).await?;
+            Ok(stream(watch, usize::MAX, move |changes| watch_replies(changes, &feed)))
         };
-        self.api.rpc.serve(META, as_watch(request), here, there!(RegistryClient.watch, WATCH_BUFFER)).await
+        self.0.rpc.serve(META, as_watch(request), here, there!(RegistryClient.watch, WATCH_BUFFER)).await
     }
 }
 
-fn as_watch<T>(mut request: Request<T>) -> Request<T> {
+pub(super) fn as_watch<T>(mut request: Request<T>) -> Request<T> {
     request.extensions_mut().insert(crate::rpc::Traffic::Watches);
     request
 }
 
-/// Streams a watch until it fails or the client disconnects.
-fn stream<R: Send + 'static>(watch: Watch, reply: fn(Changes) -> R) -> ReceiverStream<Result<R, Status>> {
+/// Streams a watch until it fails, the client disconnects or it has been read `reads` times.
+pub(super) fn stream<R: Send + 'static>(
+    watch: Watch,
+    mut reads: usize,
+    replies: impl Fn(Changes) -> Vec<R> + Send + Sync + 'static,
+) -> ReceiverStream<Result<R, Status>> {
     let (sender, receiver) = mpsc::channel(WATCH_BUFFER);
     tokio::spawn(async move {
         let to = sender.clone();
-        let send = async move |changes| to.send(Ok(reply(changes))).await.is_ok();
+        let send = async move |changes| {
+            for reply in replies(changes) {
+                if to.send(Ok(reply)).await.is_err() {
+                    return false;
+                }
+            }
+            reads -= 1;
+            reads > 0
+        };
         tokio::select! {
             ended = watch.run(send) => if let Err(error) = ended {
                 let _ = sender.send(Err(error.into())).await;
@@ -145,14 +146,33 @@ fn key(entry: KeyEntry) -> v1::Key {
     v1::Key { key, value, created, revision, session: session.unwrap_or(0) }
 }
 
-fn change(event: command::Event) -> Option<v1::Change> {
+/// One reply, unless a transaction is too large for that.
+fn watch_replies(Changes { events, next }: Changes, feed: &Feed) -> Vec<v1::WatchReply> {
+    let (mut replies, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for change in events.into_iter().flat_map(key_changes).filter(|change| feed.wants_key(&change.key)) {
+        bytes += page::size(&change);
+        if bytes > page::PAGE_BYTES {
+            replies.push(v1::WatchReply { changes: std::mem::take(&mut changes), next: change.revision });
+            bytes = page::size(&change);
+        }
+        changes.push(change);
+    }
+    replies.push(v1::WatchReply { changes, next });
+    replies
+}
+
+fn key_changes(event: command::Event) -> Vec<v1::Change> {
     let revision = event.revision;
-    let (key, value, session): (Bytes, _, _) = match event.change {
-        command::Change::Set { key, value, session } => (key, Some(value), session),
-        command::Change::Deleted { key, session } => (key, None, session),
-        _ => return None,
-    };
-    Some(v1::Change { revision, key, value, session: session.unwrap_or(0) })
+    let change = |key, value, session: Option<u64>| v1::Change { revision, key, value, session: session.unwrap_or(0) };
+    match event.change {
+        command::Change::Set { key, value, session } => vec![change(key, Some(value), session)],
+        command::Change::Deleted { key, session } => vec![change(key, None, session)],
+        command::Change::Keys(changes) => Vec::from_iter(changes.events.iter().map(|event| match event.after() {
+            Some(after) => change(after.key.clone(), Some(after.value.clone()), after.session()),
+            None => change(event.key().clone(), None, changes.ended_session),
+        })),
+        _ => Vec::new(),
+    }
 }
 
 fn checkpoint_change(event: command::Event) -> Option<v1::CheckpointChange> {
@@ -178,7 +198,7 @@ impl Checkpoints for CheckpointService {
             let Reply::Checkpoint { written, version } = reply else { return Err(unexpected(&reply)) };
             Ok(v1::SetCheckpointReply { written, version })
         };
-        self.api.rpc.serve(META, request, here, there!(CheckpointsClient.set_checkpoint)).await
+        self.0.rpc.serve(META, request, here, there!(CheckpointsClient.set_checkpoint)).await
     }
 
     async fn get_checkpoint(
@@ -198,7 +218,7 @@ impl Checkpoints for CheckpointService {
         };
         let masked = readers::is_reader(&request).then(|| request.get_ref().name.clone());
         let mut reply =
-            self.api.rpc.serve(META, request, here, there!(CheckpointsClient.get_checkpoint)).await?;
+            self.0.rpc.serve(META, request, here, there!(CheckpointsClient.get_checkpoint)).await?;
         if let Some(name) = masked {
             readers::mask_checkpoint(&name, &mut reply.get_mut().value);
         }
@@ -224,7 +244,7 @@ impl Checkpoints for CheckpointService {
         };
         let masked = readers::is_reader(&request).then(|| request.get_ref().name.clone());
         let mut reply =
-            self.api.rpc.serve(META, request, here, there!(CheckpointsClient.checkpoint_history)).await?;
+            self.0.rpc.serve(META, request, here, there!(CheckpointsClient.checkpoint_history)).await?;
         if let Some(name) = masked {
             for version in &mut reply.get_mut().versions {
                 readers::mask_checkpoint(&name, &mut version.value);
@@ -239,15 +259,15 @@ impl Checkpoints for CheckpointService {
         &self,
         request: Request<v1::WatchCheckpointsRequest>,
     ) -> Answer<Self::WatchCheckpointsStream> {
-        let feeds = self.feeds.clone();
+        let feeds = self.0.feeds.clone();
         let here = |group: Group, request: v1::WatchCheckpointsRequest| async move {
             let watch = Watch::start(group, feeds, Feed::Checkpoints(request.prefix), request.from).await?;
-            Ok(stream(watch, |Changes { events, next }| v1::WatchCheckpointsReply {
-                changes: events.into_iter().filter_map(checkpoint_change).collect(),
-                next,
+            Ok(stream(watch, usize::MAX, |Changes { events, next }| {
+                let changes = events.into_iter().filter_map(checkpoint_change).collect();
+                vec![v1::WatchCheckpointsReply { changes, next }]
             }))
         };
         let there = there!(CheckpointsClient.watch_checkpoints, WATCH_BUFFER);
-        self.api.rpc.serve(META, as_watch(request), here, there).await
+        self.0.rpc.serve(META, as_watch(request), here, there).await
     }
 }

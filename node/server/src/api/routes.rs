@@ -9,13 +9,12 @@ use tonic::{server::NamedService, service::Routes};
 use tonic_health::ServingStatus;
 
 use super::{
-    Api, Role, auth, authority, cluster, disk, jobs, locks, monitor, nodes, placement, problems, queues,
+    Api, Role, auth, authority, cluster, disk, etcd, jobs, locks, monitor, nodes, placement, problems, queues,
     records, registry, results, scaling, snapshots,
 };
 use crate::{
     health::{Monitor, explain_outage},
     scaling::Policy,
-    service::Feeds,
     snapshot::Snapshotter,
 };
 
@@ -49,14 +48,13 @@ impl Api {
     fn services(&self, taker: Snapshotter, monitor: &Monitor) -> Services {
         let api = || self.clone();
         let authority = authority::AuthorityService::start(api());
-        let feeds = Feeds::new();
-        tokio::spawn(feeds.clone().run(self.node.clone()));
+        tokio::spawn(self.feeds.clone().run(self.node.clone()));
 
         let mut list = Services::default();
         services! { list:
             v1::authority_server::AuthorityServer<_> = authority.clone();
             v1::certificates_server::CertificatesServer<_> = authority;
-            v1::checkpoints_server::CheckpointsServer<_> = registry::CheckpointService { api: api(), feeds: feeds.clone() },
+            v1::checkpoints_server::CheckpointsServer<_> = registry::CheckpointService(api()),
                 Read [GetCheckpoint CheckpointHistory WatchCheckpoints], Write [SetCheckpoint];
             v1::cluster_server::ClusterServer<_> = cluster::ClusterService(api(), monitor.clone()),
                 Read [Status], Produce [Status], Consume [Status], Coordinate [Status];
@@ -70,8 +68,8 @@ impl Api {
             v1::jobs_server::JobsServer<_> = jobs::JobService(api()),
                 Read [ListJobs ShowJob JobOnNode Export], Write [SubmitJob AddSeeds SetJobState UpdateJob
                 DeleteJob];
-            v1::locks_server::LocksServer<_> = locks::LockService { api: api(), feeds: feeds.clone() },
-                Read [DescribeLock], Coordinate [DescribeLock OpenSession KeepAlive CloseSession Acquire Release];
+            v1::locks_server::LocksServer<_> = locks::LockService(api()),
+                Read [DescribeLock ListLocks], Coordinate [DescribeLock ListLocks OpenSession KeepAlive CloseSession Acquire Release];
             v1::monitor_server::MonitorServer<_> = monitor::MonitorService { api: api(), monitor: monitor.clone() },
                 Read [Health JobActivity];
             v1::placement_server::PlacementServer<_> = placement::PlacementService(api()),
@@ -79,12 +77,12 @@ impl Api {
             v1::problems_server::ProblemsServer<_> = problems::ProblemService::new(api(), taker.clone()),
                 Read [ListProblems NodeProblems];
             v1::queues_server::QueuesServer<_> = queues::QueueService(api()),
-                Read [DescribeQueue ListQueues ListQueuesPage Pending Dead], Produce [Put PutStream],
+                Read [DescribeQueue ListQueues ListQueuesPage Pending Peek Dead], Produce [Put PutStream],
                 Consume [Attach Claim Renew Complete Consume],
                 Write [CreateQueue ConfigureQueue SetQueueState DropQueue Redrive Replay Purge];
             v1::records_server::RecordsServer<_> = records::RecordService(api()),
                 Read [ListHeld ListHandedOver ExportStored];
-            v1::registry_server::RegistryServer<_> = registry::RegistryService { api: api(), feeds },
+            v1::registry_server::RegistryServer<_> = registry::RegistryService(api()),
                 Read [Get List Watch], Coordinate [Get List Watch Txn];
             v1::results_server::ResultsServer<_> = results::ResultService(api()),
                 Read [ReadResults ReadNodeResults];
@@ -97,6 +95,7 @@ impl Api {
             v1::times_server::TimesServer<_> = jobs::JobService(api()), Read [ListTimes];
             ext::job_changes_server::JobChangesServer<_> = jobs::JobService(api()), Write [ChangeJob];
             ext::node_views_server::NodeViewsServer<_> = nodes::NodeViewService(api()), Read [DescribeNodes];
+            etcd::wire::relay_server::RelayServer<_> = etcd::RelayService(api());
             // It calls the services above it.
             ext::job_views_server::JobViewsServer<_> = monitor::JobViewService(list.routes.clone().prepare(), monitor.clone()),
                 Read [DescribeJob];

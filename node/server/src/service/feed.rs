@@ -16,7 +16,8 @@ use dolomedes_raft::{
     machine::read::{Events, Feed, State},
 };
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use prost::Message as _;
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::group::read_replica;
 
@@ -26,8 +27,10 @@ const BATCH_SIZE: usize = 1_024;
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of cached events.
 const TAIL_EVENTS: usize = 4_096;
-/// Maximum size of the cached events.
+/// Maximum size of the cached events, unless there is only one.
 const TAIL_BYTES: usize = 4 << 20;
+/// Watches that read from storage at once. An event can have many megabytes.
+const READERS: usize = 4;
 
 /// Waiters by session and lock. A repeated call replaces the earlier waiter.
 type Waiting = HashMap<(SessionId, String), oneshot::Sender<Option<Fence>>>;
@@ -78,6 +81,7 @@ pub(crate) struct Feeds {
     tail: Mutex<Tail>,
     /// The newest revision that this node has read.
     newest: watch::Sender<u64>,
+    pub(super) readers: Semaphore,
 }
 
 /// The newest events, without gaps, so that current watches need no storage read.
@@ -94,7 +98,7 @@ impl Tail {
         self.next = event.revision + 1;
         self.bytes += size(&event.change);
         self.events.push_back(event);
-        while self.events.len() > TAIL_EVENTS || self.bytes > TAIL_BYTES {
+        while self.events.len() > TAIL_EVENTS || self.bytes > TAIL_BYTES && self.events.len() > 1 {
             let Some(oldest) = self.events.pop_front() else { return };
             self.bytes -= size(&oldest.change);
         }
@@ -123,6 +127,7 @@ pub(super) fn size(change: &Change) -> usize {
     64 + match change {
         Change::Set { key, value, .. } => key.len() + value.len(),
         Change::Deleted { key, .. } => key.len(),
+        Change::Keys(changes) => changes.encoded_len(),
         Change::Granted { lock, .. } | Change::Released { lock, .. } => lock.len(),
         Change::Checkpoint { name, .. } => name.len(),
     }
@@ -130,7 +135,8 @@ pub(super) fn size(change: &Change) -> usize {
 
 impl Feeds {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { waiting: Mutex::default(), tail: Mutex::default(), newest: watch::Sender::new(0) })
+        let (newest, readers) = (watch::Sender::new(0), Semaphore::new(READERS));
+        Arc::new(Self { waiting: Mutex::default(), tail: Mutex::default(), newest, readers })
     }
 
     /// Up to `limit` events of `feed` from revision `from`, and the next revision. `None` on a cache miss.
@@ -169,9 +175,9 @@ impl Feeds {
             self.begin(next);
             while status.borrow().leads {
                 applied.borrow_and_update();
-                let (read, on) = self.read_on(&group, next).await;
-                next = on;
-                if read == BATCH_SIZE {
+                let has_more;
+                (next, has_more) = self.read_on(&group, next).await;
+                if has_more {
                     continue;
                 }
                 tokio::select! {
@@ -197,15 +203,14 @@ impl Feeds {
         }
     }
 
-    /// Reads events from revision `from`. Returns their number and the next revision.
-    pub(crate) async fn read_on(&self, group: &Group, from: Revision) -> (usize, Revision) {
+    /// Reads events from revision `from`. Returns the next revision, and whether that is there already.
+    pub(crate) async fn read_on(&self, group: &Group, from: Revision) -> (Revision, bool) {
         // Not on the blocking pool: recent writes are in memory, so the thread switch would cost more than the read.
         let read = group.view(|reader, generation| {
             State::new(reader, group.number(), generation).events(from, &Feed::All, BATCH_SIZE)
         });
         match read {
-            Ok(Events::Events { events, next, .. }) => {
-                let read = events.len();
+            Ok(Events::Events { events, next, newest }) => {
                 for event in events {
                     if let Change::Granted { lock, session, fence } = &event.change
                         && let Some(sender) = self.waiting.lock().remove(&(*session, lock.clone()))
@@ -217,15 +222,15 @@ impl Feeds {
                 if next > from {
                     self.newest.send_replace(next - 1);
                 }
-                (read, next)
+                (next, next <= newest)
             }
             Ok(Events::Compacted { oldest }) => {
                 self.begin(oldest);
-                (0, oldest)
+                (oldest, true)
             }
             Err(_) => {
                 tokio::time::sleep(PAUSE).await;
-                (0, from)
+                (from, false)
             }
         }
     }

@@ -64,7 +64,7 @@ pub(crate) async fn read<T: Send + 'static>(
 }
 
 /// Reads what this node has applied.
-pub(super) async fn read_replica<T: Send + 'static>(
+pub(crate) async fn read_replica<T: Send + 'static>(
     group: &Group,
     read: impl FnOnce(&State<'_>) -> dolomedes_storage::Result<T> + Send + 'static,
 ) -> Result<T, Error> {

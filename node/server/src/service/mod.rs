@@ -14,7 +14,7 @@ pub use self::roles::Role;
 pub(crate) use self::{
     error::Error,
     feed::{Feeds, LockEvent},
-    group::{LEADER_TIMEOUT, Operation, deposed, read, submit},
+    group::{LEADER_TIMEOUT, Operation, deposed, read, read_replica, submit},
     tokens::Tokens,
     wakes::Wakes,
     watch::{Changes, Watch},

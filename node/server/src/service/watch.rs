@@ -10,7 +10,7 @@ use dolomedes_raft::{
 
 use super::{Error, Feeds, deposed, feed::size, group::read_replica, read};
 
-/// Maximum changes per watch message. With values of 64 KiB, they still fit into 4 MiB.
+/// Maximum events per watch message.
 const MAX_CHANGES: usize = 60;
 /// A message ends with the change that reaches this size, so that a client which does not read costs little memory.
 const MESSAGE_BYTES: usize = 64 << 10;
@@ -98,6 +98,7 @@ impl Watch {
         }
 
         let (from, feed) = (self.from, self.feed.clone());
+        let _turn = self.feeds.readers.acquire().await;
         match read_replica(&self.group, move |state| state.events(from, &feed, MAX_CHANGES)).await? {
             Events::Events { events, next, newest } => Ok((Changes { events, next }, next <= newest)),
             Events::Compacted { oldest } => Err(Error::Compacted { oldest }),

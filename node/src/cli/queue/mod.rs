@@ -76,6 +76,14 @@ enum QueueCommand {
     Put(put::PutArgs),
     /// Consume messages: print and acknowledge each one, or run a command for it
     Take(take::TakeArgs),
+    /// List the next ready and delayed messages without taking them
+    Peek {
+        #[command(flatten)]
+        shown: ShowArgs,
+        /// Number of messages; the list also ends at 4 MiB
+        #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        limit: u32,
+    },
     /// List leased messages with idle time and remaining TTL
     Pending {
         #[command(flatten)]
@@ -131,7 +139,7 @@ enum QueueCommand {
 
 #[derive(Args)]
 struct Rules {
-    /// Failed attempts before a message becomes a dead letter [default: 5]
+    /// Failed attempts and lost leases before a message becomes a dead letter [default: 5]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: Option<u32>,
     /// Delay before the first retry; triples with each attempt, with 20% jitter [default: 2s]
@@ -228,6 +236,11 @@ async fn execute(command: QueueCommand) -> anyhow::Result<Exit> {
         }
         QueueCommand::Put(args) => return put::run(args).await,
         QueueCommand::Take(args) => return take::run(args).await,
+        QueueCommand::Peek { shown: ShowArgs { target: Target { to, queue }, json }, limit } => {
+            for waiting in to.client()?.peek(&queue, limit).await? {
+                say(&Format::of(json).waiting(waiting))?;
+            }
+        }
         QueueCommand::Pending { shown: ShowArgs { target: Target { to, queue }, json }, consumer } => {
             let client = to.client()?;
             let mut last = None;

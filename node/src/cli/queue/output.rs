@@ -151,6 +151,18 @@ impl Format {
         lines.join("\n")
     }
 
+    pub(super) fn waiting(self, waiting: v1::WaitingMessage) -> String {
+        let found = waiting.message.unwrap_or_default();
+        if matches!(self, Self::Json) {
+            let mut object = message(&found, &waiting.key);
+            object["due_ms"] = waiting.due_ms.into();
+            return object.to_string();
+        }
+        let due = if waiting.due_ms == 0 { "ready".to_owned() } else { format!("due in {} s", waiting.due_ms.div_ceil(1_000)) };
+        let payload = String::from_utf8_lossy(&found.payload).replace(char::is_control, " ");
+        format!("{:<12} {:<24} {due}, attempt {}: {payload}", id(found.id), key(&waiting.key), found.attempt)
+    }
+
     pub(super) fn pending(self, message: &v1::PendingMessage) -> String {
         let consumer = message.consumer.unwrap_or_default().number;
         match self {

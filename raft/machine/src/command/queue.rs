@@ -44,6 +44,11 @@ pub struct MakeStrict {
     pub queue: u64,
 }
 
+impl MakeStrict {
+    /// The cluster version that has it.
+    pub const SINCE: u32 = 7;
+}
+
 /// The queue's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueueState {

@@ -19,8 +19,8 @@ use crate::cluster::runtime;
 
 const ADMIN_ONLY: &str = "RemoveNode DrainNode TransferLeader CreateToken CreateRoleToken ListTokens RevokeToken Take TakeLocal \
     GetCa RotateCa SyncCredentials GetCredentials GetCaKey CertifyHosts HandOver Receive SetPlacement Evacuate UpdateCopies";
-const READ_ONLY: &str = "DescribeJob DescribeNodes Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock DescribeQueue \
-    ListQueues ListQueuesPage Pending Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
+const READ_ONLY: &str = "DescribeJob DescribeNodes Status Health JobActivity ListJobs ShowJob JobOnNode Export DescribeLock ListLocks DescribeQueue \
+    ListQueues ListQueuesPage Pending Peek Dead Get List Watch GetCheckpoint CheckpointHistory WatchCheckpoints GetDemand GetNodeLoad \
     ListHeld ListHandedOver ExportStored ListProblems NodeProblems ShowRound ListTimes ListShortfalls Why SearchNode \
     ReadResults ReadNodeResults ReadGone ReadNodeGone ReadChanges GetPlacement ListCopies ListStored ReadPart";
 

@@ -49,7 +49,7 @@ pub(super) fn issue(
 impl Api {
     /// Waits for a certificate for the hosts of `addresses` and for this machine, and keeps it current. `None` in an insecure
     /// cluster.
-    pub fn host_certificate(
+    pub(in crate::api) fn host_certificate(
         &self,
         addresses: &[&str],
     ) -> BoxFuture<'static, Option<watch::Receiver<TlsAcceptor>>> {

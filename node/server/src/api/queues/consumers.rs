@@ -20,12 +20,21 @@ pub(super) fn worker(queue: QueueId, number: u64) -> u64 {
 
 pub(super) async fn attach(group: &Group, request: v1::AttachRequest) -> Result<v1::AttachReply, Status> {
     let queue = queue_id(group, &request.queue).await?;
-    let reply = submit(group, Command::Attach { node: worker(queue, request.number) }, None).await?;
+    let number = match request.number {
+        0 => chosen_number().map_err(|error| Status::internal(error.to_string()))?,
+        number => number,
+    };
+    let reply = submit(group, Command::Attach { node: worker(queue, number) }, None).await?;
     let Reply::Attached(attached) = reply else { return Err(unexpected(&reply)) };
     Ok(v1::AttachReply {
         consumer: Some(outside(queue, attached.consumer)),
         leases_ended: attached.leases_ended,
     })
+}
+
+/// A number that no other consumer has. JavaScript's numbers can hold it.
+fn chosen_number() -> anyhow::Result<u64> {
+    Ok(crate::keys::random()? as u64 >> 12 | 1 << 52)
 }
 
 /// Converts a consumer to its API form.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dolomedes_netproto::{backoff::Backoff, wire::v1};
 use dolomedes_raft::{
     command::{
-        Claimed, Command, Completion, CompletionVerdict, Grant, LeaseRef, Message, MessageId, MessageResult,
+        Claimed, Command, Completion, CompletionVerdict, Grant, LeaseRef, MakeStrict, Message, MessageId, MessageResult,
         Outcome, PolitenessUpdate, Reply,
     },
     group::Group,
@@ -17,7 +17,7 @@ use super::{
     super::{submit, unexpected},
     Api,
     consumers::inside,
-    names::{check_own, named_queue, own_queue, queue_id},
+    names::{check_own, named_queue, queue_id},
     or,
     rules::parsed,
 };
@@ -48,7 +48,14 @@ pub(super) async fn claim(
     group: &Group,
     request: v1::ClaimRequest,
 ) -> Result<v1::ClaimReply, Status> {
-    let queue = own_queue(group, &request.queue).await?;
+    check_own(&request.queue)?;
+    let named = named_queue(group, &request.queue).await?;
+    let queue = named.id;
+    // Here and not at its creation, so that the queues of earlier releases become strict too.
+    if !named.config.is_strict && api.node.cluster_version() >= MakeStrict::SINCE {
+        submit(group, Command::MakeStrict(MakeStrict { queue }), None).await?;
+    }
+
     let consumer = inside(queue, request.consumer)?;
     let (keys, per_key) = (request.keys.clamp(1, MAX_KEYS), request.per_key.clamp(1, MAX_PER_KEY));
     let ttl_ms = or(request.lease_ms, DEFAULT_LEASE_MS);

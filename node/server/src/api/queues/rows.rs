@@ -1,4 +1,4 @@
-//! Paged and incremental calls: Pending, Dead, Replay and Purge.
+//! Paged and incremental calls: Pending, Peek, Dead, Replay and Purge.
 
 use dolomedes_netproto::wire::v1;
 use dolomedes_raft::{
@@ -18,6 +18,8 @@ use crate::service::Wakes;
 
 /// Maximum rows per page.
 pub(super) const MAX_ROWS: u32 = 1_000;
+/// Default number of messages of a peek.
+const PEEKED: u64 = 10;
 /// Default number of messages per replay or purge call.
 const STEP: u64 = 10_000;
 
@@ -51,6 +53,22 @@ pub(super) async fn pending(group: Group, request: v1::PendingRequest) -> Result
         Ok(told.collect())
     });
     Ok(v1::PendingReply { messages: messages.await? })
+}
+
+pub(super) async fn peek(group: Group, request: v1::PeekRequest) -> Result<v1::PeekReply, Status> {
+    let queue = own_queue(&group, &request.queue).await?;
+    let limit = or(request.limit.into(), PEEKED).min(MAX_ROWS.into()) as usize;
+    let page = read(&group, move |state| {
+        let mut waiting = state.waiting(queue, limit)?.into_iter().map(|found| {
+            let (traceparent, payload) = crate::observe::split_payload(found.payload);
+            let id = Some(v1::MessageId { index: found.id.index, ordinal: found.id.ordinal });
+            let (attempt, priority) = (found.attempts.saturating_add(1), found.priority.into());
+            let message = Some(v1::Message { id, attempt, priority, payload, traceparent });
+            v1::WaitingMessage { message, key: found.key, due_ms: found.due_ms }
+        });
+        page::fill(limit, |_, count| Ok(waiting.by_ref().take(count).collect()))
+    });
+    Ok(v1::PeekReply { messages: page.await?.items })
 }
 
 pub(super) async fn dead(group: Group, request: v1::DeadRequest) -> Result<v1::DeadReply, Status> {

@@ -22,7 +22,7 @@ const DEFAULT_CAPACITY: u64 = 1_000_000_000;
 
 const DEFAULT_RETRY_MS: u64 = 2_000;
 
-/// Consumer crashes that a message survives.
+/// Lost leases that a message survives, however many attempts it has.
 const MAX_LOST: u32 = 100;
 
 /// The settings that the API stores in a queue's spec.
