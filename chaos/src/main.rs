@@ -39,7 +39,7 @@ enum Mode {
     /// A drill is a YAML plan. `drill NAME --show` prints one that you can edit and run as a file. Each drill starts a
     /// temporary local cluster unless you pass `--on`.
     ///
-    /// Exit code: 0 if every promise was kept, 1 if one was broken or a fault could not be injected, 2 for a usage error, 130
+    /// Exit code: 0 if every promise that was checked was kept, 1 if one was broken or a fault could not be injected, 2 for a usage error, 130
     /// if interrupted.
     Drill(DrillArgs),
 }

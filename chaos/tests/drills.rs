@@ -69,6 +69,11 @@ fn a_node_that_was_away_for_long_is_sent_a_snapshot() {
 }
 
 #[test]
+fn the_etcd_port_keeps_its_promises() {
+    is_kept(&["etcd"]);
+}
+
+#[test]
 fn a_node_with_an_old_disk_is_refused() {
     is_kept(&["old-disk"]);
 }

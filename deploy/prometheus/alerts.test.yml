@@ -13,6 +13,8 @@ tests:
       - {series: 'crawler_request_duration_seconds_bucket{kind="page", le="5"}', values: 0+100x20}
       - {series: 'crawler_request_duration_seconds_bucket{kind="page", le="+Inf"}', values: 0+100x20}
       - {series: 'crawler_task_queue_length', values: 79+0x20}
+      - {series: 'crawler_task_queue_dead_letters{queue="job/a"}', values: 1+0x20}
+      - {series: 'crawler_task_queue_dead_letters{queue="mail"}', values: 0+0x20}
       - {series: 'crawler_task_queue_capacity', values: 100+0x20}
       - {series: 'crawler_sink_failing', values: 0+0x20}
       - {series: 'crawler_parts_at_risk', values: 0+0x20}
@@ -48,6 +50,7 @@ tests:
       - {series: 'crawler_request_duration_seconds_bucket{kind="page", le="5"}', values: 0+100x20}
       - {series: 'crawler_request_duration_seconds_bucket{kind="page", le="+Inf"}', values: 0+100x20}
       - {series: 'crawler_task_queue_length', values: 81+0x20}
+      - {series: 'crawler_task_queue_dead_letters{queue="mail"}', values: 1+0x20}
       - {series: 'crawler_task_queue_capacity', values: 100+0x20}
       - {series: 'crawler_sink_failing', values: 1+0x20}
       - {series: 'crawler_raft_leader{instance="a"}', values: 0+0x20}
@@ -76,6 +79,7 @@ tests:
           - {labels: '{alertname="DolomedesSuccessRateLow"}', value: 1}
           - {labels: '{alertname="DolomedesLatencyHigh"}', value: 1}
           - {labels: '{alertname="DolomedesBacklogHigh"}', value: 1}
+          - {labels: '{alertname="DolomedesDeadLetters"}', value: 1}
           - {labels: '{alertname="DolomedesSinkFailing"}', value: 2}
           - {labels: '{alertname="DolomedesNoLeader"}', value: 1}
           - {labels: '{alertname="DolomedesNodeDown"}', value: 2}

@@ -33,6 +33,16 @@ groups:
           summary: Queue {{ $labels.queue }} is more than 80% full
           description: Add consumers or raise the capacity. A full queue rejects messages.
 
+      # A job's dead letters are failed URLs, which its verdict reports.
+      - alert: DolomedesDeadLetters
+        expr: sum by (job, queue) (crawler_task_queue_dead_letters{queue!~"job|job/.*|OTHER"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Queue {{ $labels.queue }} has {{ $value }} dead letters
+          description: '`dolomedes queue dead NAME` lists them with their reasons. Redrive or purge them.'
+
       - alert: DolomedesSinkFailing
         expr: crawler_sink_blocked_records > 0 or crawler_sink_failing == 1
         for: 5m

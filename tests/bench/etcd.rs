@@ -1,23 +1,24 @@
-//! Runs the loads on three etcd nodes over gRPC. Clients connect to the leader, so etcd need not forward.
+//! Runs the loads over etcd's API, on three etcd nodes or on the etcd port of Dolomedes. Clients connect to the leader, so that
+//! neither need forward.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use dolomedes_tests::{process::Process, wait::eventually};
+use dolomedes_tests::{cluster::Cluster, port::reserve, process::Process, wait::eventually};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_stream::StreamExt as _;
 use tonic::transport::{Channel, Endpoint};
 
-use self::{
-    api::{
-        LeaseGrantRequest, PutRequest, StatusRequest, StatusResponse, WatchCreateRequest, WatchRequest,
-        kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
-        watch_client::WatchClient,
+use self::api::{
+    dolomedes::kv::{Empty, LeaseGrantRequest, PutRequest},
+    etcdserverpb::{
+        StatusResponse, WatchCreateRequest, WatchRequest, kv_client::KvClient, lease_client::LeaseClient,
+        maintenance_client::MaintenanceClient, watch_client::WatchClient, watch_request,
     },
-    lock_api::{LockRequest, UnlockRequest, lock_client::LockClient},
+    v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient},
 };
 use crate::{
     System,
@@ -27,14 +28,9 @@ use crate::{
     },
 };
 
-#[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
+#[allow(missing_docs, unreachable_pub, dead_code, clippy::all, reason = "generated")]
 mod api {
-    tonic::include_proto!("etcdserverpb");
-}
-
-#[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
-mod lock_api {
-    tonic::include_proto!("v3lockpb");
+    tonic::include_proto!("etcd");
 }
 
 /// Connections that the clients share.
@@ -114,14 +110,14 @@ impl Etcd {
                 let mut client = KvClient::new(self.runtime.block_on(channel.connect())?);
                 // All nodes must be serving before the leader is killed.
                 self.runtime
-                    .block_on(client.put(PutRequest { key: "failover".into(), value: "x".into() }))?;
+                    .block_on(client.put(put_of("failover", "x")))?;
                 clients.push(client);
             }
             let died = Instant::now();
             self.nodes[victim].process.signal("KILL");
             self.runtime.block_on(async {
                 for turn in 0.. {
-                    let put = PutRequest { key: "failover".into(), value: "x".into() };
+                    let put = put_of("failover", "x");
                     if clients[turn % 2].put(put).await.is_ok() {
                         return;
                     }
@@ -154,7 +150,7 @@ fn leader(runtime: &Runtime, nodes: &[Node]) -> (usize, StatusResponse) {
 
 async fn status(url: &str) -> anyhow::Result<StatusResponse> {
     let channel = Endpoint::from_shared(url.to_owned())?.timeout(Duration::from_secs(1)).connect().await?;
-    Ok(MaintenanceClient::new(channel).status(StatusRequest {}).await?.into_inner())
+    Ok(MaintenanceClient::new(channel).status(Empty {}).await?.into_inner())
 }
 
 impl System for Etcd {
@@ -166,21 +162,55 @@ impl System for Etcd {
         if load == Load::Failover {
             return self.failover().map(Some);
         }
-        let leader = self.leader.clone();
-        self.runtime.block_on(async move {
-            let channels = connect(&leader).await?;
-            Ok(Some(match load {
-                // The API cannot batch single messages, so each message in flight is a call.
-                Load::Publish => put(&channels, PRODUCERS * WINDOW, during).await?,
-                Load::Writes => put(&channels, WRITERS, during).await?,
-                Load::Cycles | Load::Failover => return Ok(None),
-                Load::Lock => lock(&channels, 1, false, during).await?,
-                Load::Locks => lock(&channels, LOCKERS, false, during).await?,
-                Load::Contention => lock(&channels, LOCKERS, true, during).await?,
-                Load::Watches => watch(&channels, during).await?,
-            }))
-        })
+        self.runtime.block_on(measure(&self.leader, load, during))
     }
+}
+
+/// A Dolomedes cluster with etcd ports.
+pub(crate) struct EtcdPort {
+    cluster: Cluster,
+    urls: Vec<String>,
+}
+
+impl EtcdPort {
+    pub(crate) fn start(nodes: usize) -> Self {
+        let (mut cluster, mut urls) = (Cluster::empty(true), Vec::new());
+        for _ in 0..nodes {
+            let address = reserve().to_string();
+            cluster.join_at(&["--listen", "127.0.0.1:0", "--etcd-listen", &address]);
+            urls.push(format!("http://{address}"));
+        }
+        cluster.wait_for_voters(nodes);
+        Self { cluster, urls }
+    }
+}
+
+impl System for EtcdPort {
+    fn name(&self) -> String {
+        "Dolomedes, etcd port".to_owned()
+    }
+
+    fn measure(&mut self, load: Load, during: Duration) -> anyhow::Result<Option<Measured>> {
+        Runtime::new()?.block_on(measure(&self.urls[self.cluster.leader(0)], load, during))
+    }
+}
+
+async fn measure(leader: &str, load: Load, during: Duration) -> anyhow::Result<Option<Measured>> {
+    let channels = connect(leader).await?;
+    Ok(Some(match load {
+        // The API cannot batch single messages, so each message in flight is a call.
+        Load::Publish => put(&channels, PRODUCERS * WINDOW, during).await?,
+        Load::Writes => put(&channels, WRITERS, during).await?,
+        Load::Cycles | Load::Failover => return Ok(None),
+        Load::Lock => lock(&channels, 1, false, during).await?,
+        Load::Locks => lock(&channels, LOCKERS, false, during).await?,
+        Load::Contention => lock(&channels, LOCKERS, true, during).await?,
+        Load::Watches => watch(&channels, during).await?,
+    }))
+}
+
+fn put_of(key: impl Into<Bytes>, value: impl Into<Bytes>) -> PutRequest {
+    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
 }
 
 async fn connect(url: &str) -> anyhow::Result<Vec<Channel>> {
@@ -205,8 +235,7 @@ async fn put(channels: &[Channel], clients: usize, during: Duration) -> anyhow::
                 }
                 let since = Instant::now();
                 // Each put uses a new key, as a queued message would.
-                let key = format!("message/{number}/{sent}").into();
-                client.put(PutRequest { key, value: value.clone() }).await?;
+                client.put(put_of(format!("message/{number}/{sent}"), value.clone())).await?;
                 seen.note(since);
             }
             Ok(seen)
@@ -224,7 +253,7 @@ async fn lock(
 ) -> anyhow::Result<Measured> {
     let mut leases = Vec::new();
     for _ in 0..clients {
-        let grant = LeaseGrantRequest { ttl: TERM };
+        let grant = LeaseGrantRequest { ttl: TERM, id: 0 };
         leases.push(LeaseClient::new(channels[0].clone()).lease_grant(grant).await?.into_inner().id);
     }
     let begun = Instant::now();
@@ -251,8 +280,8 @@ async fn watch(channels: &[Channel], during: Duration) -> anyhow::Result<Measure
     let begun = Instant::now();
     let mut watching = Clients::new();
     for channel in channels.iter().cycle().take(WATCHERS) {
-        let range = WatchCreateRequest { key: "watched/".into(), range_end: "watched0".into() };
-        let create = WatchRequest { create_request: Some(range) };
+        let range = WatchCreateRequest { key: "watched/".into(), range_end: "watched0".into(), ..WatchCreateRequest::default() };
+        let create = WatchRequest { request: Some(watch_request::Request::Create(range)) };
         // Ending the request stream would end the watch.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let mut stream = WatchClient::new(channel.clone()).watch(requests).await?.into_inner();
@@ -286,8 +315,7 @@ async fn watch(channels: &[Channel], during: Duration) -> anyhow::Result<Measure
                 let mut value = at.to_be_bytes().to_vec();
                 value.resize(SIZE, if last { b'!' } else { b'x' });
                 // 64 keys in all, as `dolomedes bench watch` has.
-                let key = format!("watched/{writer}/{}", number % 8).into();
-                client.put(PutRequest { key, value: value.into() }).await?;
+                client.put(put_of(format!("watched/{writer}/{}", number % 8), value)).await?;
                 seen.note(since);
                 if last {
                     break;

@@ -42,6 +42,8 @@ struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Kind {
     Dolomedes,
+    /// Dolomedes with the client program that etcd gets
+    EtcdPort,
     Etcd,
     Redis,
 }
@@ -71,6 +73,7 @@ fn main() -> anyhow::Result<()> {
         }
         let mut system: Box<dyn System> = match kind {
             Kind::Dolomedes => Box::new(dolomedes::Dolomedes::start(options.nodes.into())),
+            Kind::EtcdPort => Box::new(etcd::EtcdPort::start(options.nodes.into())),
             Kind::Etcd => Box::new(etcd::Etcd::start()?),
             Kind::Redis => Box::new(redis::Redis::start()?),
         };

@@ -1,6 +1,7 @@
 //! The client workload of a drill: queue producers and consumers, checkpoint writes under a lock, and registry operations
 //! with a watcher. Each client records a history for the checkers.
 
+mod etcd;
 mod locks;
 mod queue;
 mod registers;
@@ -78,6 +79,10 @@ pub(super) enum Kind {
     Key,
     /// A checkpoint, written by the lock holder.
     Guarded,
+    /// A key, through an etcd port.
+    EtcdKey,
+    /// The same by the holder of etcd's lock.
+    EtcdGuarded,
 }
 
 impl Shared {
@@ -152,6 +157,7 @@ enum ClientHistory {
     Locks(Vec<Guarded>),
     Registers(registers::ClientHistory),
     Watch(Vec<Change>),
+    EtcdLocks(Vec<Guarded>),
 }
 
 /// The merged histories of all clients.
@@ -159,16 +165,19 @@ enum ClientHistory {
 pub(super) struct Histories {
     pub(super) queue: History,
     pub(super) guarded: Vec<Guarded>,
+    etcd_guarded: Vec<Guarded>,
     /// For each register.
     pub(super) ops: Vec<Vec<Op>>,
     pub(super) written: Vec<Change>,
-    pub(super) watched: Vec<Change>,
+    /// For each watcher.
+    pub(super) watched: Vec<Vec<Change>>,
     pub(super) counts: Option<Counts>,
 }
 
 /// A running workload.
 pub(super) struct Load {
     shared: Arc<Shared>,
+    uses_etcd: bool,
     consuming: Arc<AtomicBool>,
     workers: JoinSet<Result<ClientHistory, ClientError>>,
     watching: JoinSet<Result<ClientHistory, ClientError>>,
@@ -177,11 +186,13 @@ pub(super) struct Load {
 impl Load {
     pub(super) async fn start(
         client: Client,
+        etcd_ports: &[String],
         (begun, events): (Instant, Events),
         name: String,
         think_time: Duration,
     ) -> Result<Self, ClientError> {
-        client.create_queue(&name, QueueRules::default()).await?;
+        // Its consumers overrun their leases on purpose, and every message has to be completed in the end.
+        client.create_queue(&name, QueueRules { max_attempts: u32::MAX, ..QueueRules::default() }).await?;
         let (stop, late, storms) = (AtomicBool::default(), AtomicBool::default(), AtomicBool::default());
         let (acknowledged, gave_up) = (Mutex::default(), Mutex::default());
         let shared = Arc::new(Shared {
@@ -210,12 +221,30 @@ impl Load {
         for number in 0..LOCKERS {
             workers.spawn(shared.clone().noted(locks::hold(shared.clone(), number)));
         }
+        let ports = etcd::Ports::new(etcd_ports);
+        if let Some(ports) = &ports {
+            ports.open_history().await?;
+        }
         let watch = registers::watch(&shared).await?;
+        if let Some(ports) = &ports {
+            watching.spawn(etcd::follow(shared.clone(), ports.clone(), watch.next()));
+            for number in 0..LOCKERS {
+                workers.spawn(etcd::hold(shared.clone(), ports.clone(), number));
+            }
+            // They share the registers with the others.
+            for number in WRITERS..2 * WRITERS {
+                workers.spawn(registers::write(shared.clone(), Some(ports.clone()), number));
+            }
+        }
         for number in 0..WRITERS {
-            workers.spawn(shared.clone().noted(registers::write(shared.clone(), number)));
+            workers.spawn(shared.clone().noted(registers::write(shared.clone(), None, number)));
         }
         watching.spawn(registers::follow(shared.clone(), watch));
-        Ok(Self { shared, consuming, workers, watching })
+        Ok(Self { shared, uses_etcd: ports.is_some(), consuming, workers, watching })
+    }
+
+    pub(super) fn uses_etcd(&self) -> bool {
+        self.uses_etcd
     }
 
     /// The storm's queue during a storm, otherwise that of the steady workload.
@@ -312,7 +341,8 @@ impl Histories {
                     self.ops[key].push(op);
                 }
             }
-            ClientHistory::Watch(watched) => self.watched.extend(watched),
+            ClientHistory::Watch(watched) => self.watched.push(watched),
+            ClientHistory::EtcdLocks(guarded) => self.etcd_guarded.extend(guarded),
         }
         Ok(())
     }
@@ -322,7 +352,10 @@ impl Histories {
         let mut undecided = Vec::new();
         let mut found = self.counts.map_or_default(|counts| self.queue.check(counts));
         found.extend(crate::history::locks::check(&self.guarded));
-        found.extend(crate::history::watch::check(&self.written, &self.watched, &[]));
+        found.extend(crate::history::locks::check(&self.etcd_guarded));
+        for watched in &self.watched {
+            found.extend(crate::history::watch::check(&self.written, watched, &[]));
+        }
         for (key, ops) in self.ops.iter().enumerate() {
             match crate::history::register::check(&format!("register {key}"), ops) {
                 Ok(()) => {}

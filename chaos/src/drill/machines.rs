@@ -70,10 +70,13 @@ impl Machines {
         if own && plan.needs_old_binary() && plan.old_binary.is_none() {
             return Err(unsupported("pass `--old-binary PATH`, the `dolomedes` binary to upgrade from"));
         }
+        if plan.etcd && !own {
+            return Err(unsupported("a plan with `etcd` starts its own cluster; run it without `--on`"));
+        }
         let mut machines = Self {
             cluster: match external {
                 Some(external) => external.cluster(plan)?,
-                None => Cluster::empty(false),
+                None => Cluster::empty(plan.etcd),
             },
             hooks: external.map(Hooks::new),
             launch: Launch::new(plan),

@@ -50,7 +50,7 @@ pub(super) fn page(reports: &[Report]) -> String {
 
 fn verdict(report: &Report) -> (&'static str, &'static str, Vec<String>) {
     match &report.verdict {
-        Verdict::Kept => ("kept", "every promise was kept", Vec::new()),
+        Verdict::Kept => ("kept", report.kept(), Vec::new()),
         Verdict::Unknown(reason) => ("unknown", "unknown", vec![reason.clone()]),
         Verdict::Broken(found) => {
             let lines = found.iter().map(ToString::to_string);

@@ -155,7 +155,7 @@ impl Report {
                 "registry operations",
                 seen.ops.iter().map(Vec::len).sum::<usize>() as u64,
             ),
-            Count::new("changes_watched", "watch events", seen.watched.len() as u64),
+            Count::new("changes_watched", "watch events", seen.watched.iter().map(Vec::len).sum::<usize>() as u64),
         ];
         match crawled {
             Some(crawled) => self.counts.extend([
@@ -184,7 +184,7 @@ impl Report {
         let promises = CHECKED
             .iter()
             .zip(&self.verdicts)
-            .map(|((_, id), verdict)| json!({ "promise": id, "verdict": verdict }));
+            .map(|((number, id), verdict)| json!({ "promise": id, "number": number.parse::<u32>().ok(), "verdict": verdict }));
         json!({
             "drill": self.drill,
             "rounds": self.rounds,
@@ -230,6 +230,14 @@ impl Report {
         CHECKED.iter().zip(&self.verdicts).map(|((number, _), verdict)| (promise::title(number), *verdict))
     }
 
+    /// The words for [`Verdict::Kept`].
+    pub(super) fn kept(&self) -> &'static str {
+        match self.verdicts.iter().all(|verdict| *verdict == "kept") {
+            true => "every promise was kept",
+            false => "the promises that were checked were kept",
+        }
+    }
+
     pub(super) fn faults(&self) -> usize {
         self.gaps.len()
     }
@@ -267,7 +275,12 @@ fn gaps(events: &[Event], acknowledged: &[(Micros, Kind)], ended: Micros) -> Vec
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.verdict {
-            Verdict::Kept => writeln!(f, "{}: every promise was kept", self.drill)?,
+            Verdict::Kept => {
+                writeln!(f, "{}: {}", self.drill, self.kept())?;
+                for (title, _) in self.promises().filter(|(_, verdict)| *verdict != "kept") {
+                    writeln!(f, "  not checked: {title}")?;
+                }
+            }
             Verdict::Unknown(reason) => {
                 return write!(f, "{}: unknown: {reason}", self.drill);
             }

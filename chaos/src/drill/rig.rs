@@ -115,7 +115,7 @@ impl Rig {
         let name = format!("drill-{:08x}", fastrand::u32(..));
         let events = Events::default();
         let think_time = Duration::from_millis(plan.think_ms);
-        let load = runtime.block_on(Load::start(client.clone(), (begun, events.clone()), name, think_time));
+        let load = runtime.block_on(Load::start(client.clone(), &machines.etcd_ports(), (begun, events.clone()), name, think_time));
         let load = load.map_err(|error| Stop::Broken(format!("cannot start the workload: {error}")))?;
         runtime.spawn(leaders::watch(client.clone(), begun, events.clone()));
         // External nodes cannot reach a site on this machine's loopback interface.
@@ -188,13 +188,14 @@ impl Rig {
             let again = |kind| {
                 acknowledged.iter().rev().take_while(|(at, _)| *at > since).any(|(_, one)| *one == kind)
             };
-            match [Kind::Message, Kind::Key, Kind::Guarded].map(again) {
-                [true, true, true] => Ok(()),
+            let etcd = [Kind::EtcdKey, Kind::EtcdGuarded].map(|kind| !self.load.uses_etcd() || again(kind));
+            match ([Kind::Message, Kind::Key, Kind::Guarded].map(again), etcd) {
+                ([true, true, true], [true, true]) => Ok(()),
                 wrote => {
                     let (gave_up, groups) = (self.load.gave_up(), self.machines.cluster.status());
                     let groups = groups.map(|status| status["groups"].to_string());
                     Err(format!(
-                        "queue, registry and checkpoint writes succeeded: {wrote:?}; client errors: {gave_up:?}; groups: {groups:?}"
+                        "queue, registry and checkpoint writes, and those of etcd's clients, succeeded: {wrote:?}; client errors: {gave_up:?}; groups: {groups:?}"
                     ))
                 }
             }

@@ -3,6 +3,7 @@
 mod coordination;
 mod determinism;
 pub(crate) mod harness;
+mod kv;
 mod line;
 mod model;
 mod ops;

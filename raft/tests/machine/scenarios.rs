@@ -84,6 +84,7 @@ fn txn(words: Vec<&str>) -> Command {
 pub(super) fn command(word: &str, words: &mut Words<'_>) -> Command {
     match word {
         "stream" => super::streams::command(words),
+        "kv" => super::kv::command(words),
         "open" => Command::OpenSession { ttl_ms: words.number() },
         "alive" => Command::KeepAlive { sessions: words.rest().into_iter().map(number).collect() },
         "close" => Command::CloseSession { session: words.number() },
@@ -170,6 +171,7 @@ pub(super) fn reply(reply: &Reply) -> String {
             };
             format!("recalled {moved}, {next}")
         }
+        Reply::Kv(outcome) => super::kv::outcome(outcome),
         Reply::Session(session) => format!("session {session}"),
         Reply::Kept(kept) => {
             let kept = kept.iter().map(|kept| if *kept { "kept" } else { "gone" });
@@ -196,6 +198,13 @@ fn change(event: &Event) -> String {
         Change::Deleted { key, session } => {
             let with = session.map_or(String::new(), |session| format!(", as {session} ended"));
             format!("deleted {}{with}", name(key))
+        }
+        Change::Keys(changes) => {
+            let each = changes.events.iter().map(|event| {
+                event.after().map_or_else(|| format!("deleted {}", name(event.key())), super::kv::key_value)
+            });
+            let ended = changes.ended_session.map(|session| format!("as {session} ended"));
+            format!("[{}]", Vec::from_iter(each.chain(ended)).join(", "))
         }
         Change::Granted { lock, session, fence } => format!("{lock} granted to {session} under {fence}"),
         Change::Released { lock, session, fence } => format!("{lock} released by {session} under {fence}"),

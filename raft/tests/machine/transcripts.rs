@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill,
+    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill, MakeStrict,
     MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId, QueueState, Reply,
     RequeueFrom, SetAuthority,
     filtered_put::FilteredPut,
@@ -272,6 +272,7 @@ impl Scenario {
                     other => panic!("unknown state {other}"),
                 },
             },
+            "strict" => Command::MakeStrict(MakeStrict { queue: self.queue(words.next()) }),
             "drop" => Command::DropQueue { queue: self.queue(words.next()) },
             "forget" => Command::ForgetKeys {
                 queue: self.queue(words.next()),

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use dolomedes_netproto::wire::{ClientError, Watch, v1};
 use tokio::time::sleep;
 
-use super::{Kind, Shared};
+use super::{Kind, Shared, etcd::Ports};
 use crate::history::{
     register::{Action, Op},
     watch::Change,
 };
 
 /// The key that is written last, to tell the watcher to stop.
-const END: &str = "end";
+pub(super) const END: &str = "end";
 /// The number of registers.
 pub(super) const KEYS: usize = 3;
 
@@ -24,19 +24,20 @@ pub(super) struct ClientHistory {
     pub(super) written: Vec<Change>,
 }
 
-fn name(shared: &Shared, key: impl std::fmt::Display) -> String {
+pub(super) fn name(shared: &Shared, key: impl std::fmt::Display) -> String {
     format!("{}/{key}", shared.name)
 }
 
-fn value_of(bytes: &Bytes) -> u64 {
+pub(super) fn value_of(bytes: &Bytes) -> u64 {
     bytes.as_ref().try_into().map_or(0, u64::from_be_bytes)
 }
 
-fn bytes_of(value: u64) -> Bytes {
+pub(super) fn bytes_of(value: u64) -> Bytes {
     value.to_be_bytes().to_vec().into()
 }
 
-pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::ClientHistory, ClientError> {
+/// With `etcd`, the client uses those ports.
+pub(super) async fn write(shared: Arc<Shared>, etcd: Option<Ports>, client: u32) -> Result<super::ClientHistory, ClientError> {
     let mut history = ClientHistory::default();
     let mut rng = fastrand::Rng::with_seed(client.into());
     // The last value this client saw in each register.
@@ -46,36 +47,34 @@ pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Cli
         let key = rng.usize(..KEYS);
         next += 1;
         let asked = shared.now();
-        let (action, answered) = match (rng.u8(..3), last[key]) {
-            (0, _) => match shared.client.get_key(name(&shared, key)).await {
-                Ok(found) => (Action::Read(found.map(|found| value_of(&found.value))), true),
-                // A failed read does not constrain the history.
-                Err(error) if shared.is_indeterminate(&error) => continue,
-                Err(error) => return Err(error),
-            },
-            (1, Some(from)) => {
-                let expected = v1::ValueIs { key: name(&shared, key).into(), value: bytes_of(from) };
-                let condition = v1::Condition { condition: Some(v1::condition::Condition::Value(expected)) };
-                match set(&shared, key, next, vec![condition]).await? {
-                    None => (Action::Swap(from, next), false),
-                    Some(reply) if reply.written => {
-                        history.written.push(change(&shared, key, next, &reply));
-                        (Action::Swap(from, next), true)
-                    }
-                    Some(_) => (Action::NotSwapped(from), true),
-                }
+        let (choice, name) = (rng.u8(..3), name(&shared, key));
+        let (action, answered) = if choice == 0 {
+            let found = match &etcd {
+                Some(ports) => ports.get(&name).await,
+                None => get(&shared, &name).await?,
+            };
+            // A failed read does not constrain the history.
+            let Some(found) = found else { continue };
+            (Action::Read(found), true)
+        } else {
+            let expected = last[key].filter(|_| choice == 1);
+            let written = match &etcd {
+                Some(ports) => ports.set(&name, next, expected).await,
+                None => set(&shared, &name, next, expected).await?,
+            };
+            if let Some(Some(revision)) = written {
+                history.written.push(Change { revision, key: name, value: next });
             }
-            _ => match set(&shared, key, next, Vec::new()).await? {
-                None => (Action::Write(next), false),
-                Some(reply) => {
-                    history.written.push(change(&shared, key, next, &reply));
-                    (Action::Write(next), true)
-                }
-            },
+            let action = match (expected, written) {
+                (None, _) => Action::Write(next),
+                (Some(from), Some(None)) => Action::NotSwapped(from),
+                (Some(from), _) => Action::Swap(from, next),
+            };
+            (action, written.is_some())
         };
         let span = shared.span(asked);
         if answered && matches!(action, Action::Write(_) | Action::Swap(..)) {
-            shared.note(span.ended, Kind::Key);
+            shared.note(span.ended, if etcd.is_some() { Kind::EtcdKey } else { Kind::Key });
         }
         last[key] = match action {
             Action::Read(seen) => seen,
@@ -88,21 +87,24 @@ pub(super) async fn write(shared: Arc<Shared>, client: u32) -> Result<super::Cli
     Ok(super::ClientHistory::Registers(history))
 }
 
-fn change(shared: &Shared, key: usize, value: u64, reply: &v1::TxnReply) -> Change {
-    Change { revision: reply.revisions.first().copied().unwrap_or_default(), key: name(shared, key), value }
+/// The outer `None` is a read that has failed.
+async fn get(shared: &Shared, key: &str) -> Result<Option<Option<u64>>, ClientError> {
+    match shared.client.get_key(key.to_owned()).await {
+        Ok(found) => Ok(Some(found.map(|found| value_of(&found.value)))),
+        Err(error) if shared.is_indeterminate(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
-/// Returns `None` if the outcome is unknown.
-async fn set(
-    shared: &Shared,
-    key: usize,
-    value: u64,
-    conditions: Vec<v1::Condition>,
-) -> Result<Option<v1::TxnReply>, ClientError> {
-    let set = v1::SetKey { key: name(shared, key).into(), value: bytes_of(value), ..v1::SetKey::default() };
+/// Returns the revision if the key had the `expected` value. The outer `None` is an unknown outcome.
+async fn set(shared: &Shared, key: &str, value: u64, expected: Option<u64>) -> Result<Option<Option<u64>>, ClientError> {
+    let key = Bytes::from(key.to_owned());
+    let expected = expected.map(|value| v1::ValueIs { key: key.clone(), value: bytes_of(value) });
+    let condition = expected.map(|it| v1::Condition { condition: Some(v1::condition::Condition::Value(it)) });
+    let set = v1::SetKey { key, value: bytes_of(value), ..v1::SetKey::default() };
     let operation = v1::Operation { operation: Some(v1::operation::Operation::Set(set)) };
-    match shared.client.txn(conditions, vec![operation]).await {
-        Ok(reply) => Ok(Some(reply)),
+    match shared.client.txn(Vec::from_iter(condition), vec![operation]).await {
+        Ok(reply) => Ok(Some(reply.revisions.first().copied())),
         Err(error) if shared.is_indeterminate(&error) => Ok(None),
         Err(error) => Err(error),
     }

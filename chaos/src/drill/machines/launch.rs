@@ -1,5 +1,5 @@
-//! Which binary a node runs, and under which limit on open files. Both are stored beside its data directory, so they
-//! hold across restarts.
+//! Which binary a node runs, under which limit on open files, and with which etcd port. They are stored beside its data
+//! directory, so they hold across restarts.
 
 use std::{
     fs,
@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use dolomedes_tests::process::binary;
+use dolomedes_tests::{port::reserve, process::binary};
 
 use super::{Machines, Plan, Stop, unsupported};
 
@@ -15,6 +15,7 @@ use super::{Machines, Plan, Stop, unsupported};
 pub(super) struct Launch {
     old_binary: Option<PathBuf>,
     open_files: Option<u32>,
+    etcd: bool,
 }
 
 fn binary_link(dir: &Path) -> PathBuf {
@@ -25,15 +26,22 @@ fn limit_file(dir: &Path) -> PathBuf {
     dir.with_extension("open-files")
 }
 
+fn etcd_file(dir: &Path) -> PathBuf {
+    dir.with_extension("etcd")
+}
+
 impl Launch {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { old_binary: plan.old_binary.clone(), open_files: plan.open_files }
+        Self { old_binary: plan.old_binary.clone(), open_files: plan.open_files, etcd: plan.etcd }
     }
 
     /// Stores the settings for the node that will use `dir`.
     pub(super) fn store(&self, dir: &Path) -> Result<(), Stop> {
         if let Some(old) = &self.old_binary {
             std::os::unix::fs::symlink(old, binary_link(dir)).map_err(unsupported)?;
+        }
+        if self.etcd {
+            fs::write(etcd_file(dir), reserve().to_string()).map_err(unsupported)?;
         }
         self.open_files
             .map_or(Ok(()), |limit| fs::write(limit_file(dir), limit.to_string()))
@@ -43,6 +51,9 @@ impl Launch {
 
 /// Applies the stored settings to the command of the node that uses `dir`.
 pub(super) fn apply(command: &mut Command, dir: &Path) {
+    if let Ok(address) = fs::read_to_string(etcd_file(dir)) {
+        command.args(["--etcd-listen", &address]);
+    }
     if let Ok(old) = fs::read_link(binary_link(dir)) {
         *command = with_arguments_of(Command::new(old), command);
     }
@@ -60,6 +71,11 @@ fn with_arguments_of(mut program: Command, command: &Command) -> Command {
 }
 
 impl Machines {
+    /// The addresses of the nodes' etcd ports.
+    pub(in crate::drill) fn etcd_ports(&self) -> Vec<String> {
+        self.cluster.nodes.iter().filter_map(|node| fs::read_to_string(etcd_file(node.dir())).ok()).collect()
+    }
+
     /// A client command of the release that the cluster was started with.
     pub(in crate::drill) fn original_client(&self, args: &[&str]) -> Command {
         let command = self.cluster.prepared(args);

@@ -43,6 +43,7 @@ const BUILT_IN: &[(&str, &str)] = plans![
     "damaged-files",
     "leader-cut-off",
     "clients-cut-off",
+    "etcd",
     "one-way",
     "bridge",
     "flapping",
@@ -89,6 +90,9 @@ pub struct Plan {
     /// The soft and hard limit on open files of each node.
     #[serde(default)]
     pub(super) open_files: Option<u32>,
+    /// Whether the cluster is insecure and has etcd ports, which further clients use.
+    #[serde(default)]
+    pub(super) etcd: bool,
     /// The binary that nodes run until they are upgraded.
     #[serde(skip)]
     pub(super) old_binary: Option<PathBuf>,
