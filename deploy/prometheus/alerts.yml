@@ -35,7 +35,7 @@ groups:
 
       # A job's dead letters are failed URLs, which its verdict reports.
       - alert: DolomedesDeadLetters
-        expr: sum by (job, queue) (crawler_task_queue_dead_letters{queue!~"job|job/.*|OTHER"}) > 0
+        expr: sum by (job, queue) (crawler_task_queue_dead_letters{queue!~"crawl|job/.*|[(]other[)]"}) > 0
         for: 5m
         labels:
           severity: warning
