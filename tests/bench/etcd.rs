@@ -109,8 +109,7 @@ impl Etcd {
                 let channel = Endpoint::from_shared(node.url.clone())?.timeout(TRY);
                 let mut client = KvClient::new(self.runtime.block_on(channel.connect())?);
                 // All nodes must be serving before the leader is killed.
-                self.runtime
-                    .block_on(client.put(put_of("failover", "x")))?;
+                self.runtime.block_on(client.put(put_of("failover", "x")))?;
                 clients.push(client);
             }
             let died = Instant::now();
@@ -280,7 +279,11 @@ async fn watch(channels: &[Channel], during: Duration) -> anyhow::Result<Measure
     let begun = Instant::now();
     let mut watching = Clients::new();
     for channel in channels.iter().cycle().take(WATCHERS) {
-        let range = WatchCreateRequest { key: "watched/".into(), range_end: "watched0".into(), ..WatchCreateRequest::default() };
+        let range = WatchCreateRequest {
+            key: "watched/".into(),
+            range_end: "watched0".into(),
+            ..WatchCreateRequest::default()
+        };
         let create = WatchRequest { request: Some(watch_request::Request::Create(range)) };
         // Ending the request stream would end the watch.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());

@@ -155,7 +155,11 @@ impl Report {
                 "registry operations",
                 seen.ops.iter().map(Vec::len).sum::<usize>() as u64,
             ),
-            Count::new("changes_watched", "watch events", seen.watched.iter().map(Vec::len).sum::<usize>() as u64),
+            Count::new(
+                "changes_watched",
+                "watch events",
+                seen.watched.iter().map(Vec::len).sum::<usize>() as u64,
+            ),
         ];
         match crawled {
             Some(crawled) => self.counts.extend([

@@ -115,7 +115,13 @@ impl Rig {
         let name = format!("drill-{:08x}", fastrand::u32(..));
         let events = Events::default();
         let think_time = Duration::from_millis(plan.think_ms);
-        let load = runtime.block_on(Load::start(client.clone(), &machines.etcd_ports(), (begun, events.clone()), name, think_time));
+        let load = runtime.block_on(Load::start(
+            client.clone(),
+            &machines.etcd_ports(),
+            (begun, events.clone()),
+            name,
+            think_time,
+        ));
         let load = load.map_err(|error| Stop::Broken(format!("cannot start the workload: {error}")))?;
         runtime.spawn(leaders::watch(client.clone(), begun, events.clone()));
         // External nodes cannot reach a site on this machine's loopback interface.

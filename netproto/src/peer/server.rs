@@ -82,7 +82,11 @@ const CLIENT_PATHS: [&str; 11] = [
 ];
 
 /// The streams that a client can resume.
-const WATCH_PATHS: [&str; 3] = ["/dolomedes.v1.Registry/Watch", "/dolomedes.v1.Checkpoints/WatchCheckpoints", "/etcdserverpb.Watch/Watch"];
+const WATCH_PATHS: [&str; 3] = [
+    "/dolomedes.v1.Registry/Watch",
+    "/dolomedes.v1.Checkpoints/WatchCheckpoints",
+    "/etcdserverpb.Watch/Watch",
+];
 
 /// Maximum size of a header list, in bytes.
 const MAX_HEADERS: u32 = 16 << 10;

@@ -220,7 +220,10 @@ impl Client {
     /// The first messages that are ready or delayed.
     pub async fn peek(&self, queue: &str, limit: u32) -> Result<Vec<v1::WaitingMessage>, ClientError> {
         let request = v1::PeekRequest { queue: queue.to_owned(), limit };
-        Ok(self.queues(request, |mut client, request| async move { client.peek(request).await }).await?.messages)
+        Ok(self
+            .queues(request, |mut client, request| async move { client.peek(request).await })
+            .await?
+            .messages)
     }
 
     /// A page of the dead letters following `after`. The last page is empty.

@@ -251,6 +251,12 @@ impl Client {
             0 => self.get_checkpoint(prefix).await?.revision + 1,
             from => from,
         };
-        Ok(Watch { client: self.clone(), prefix: prefix.to_owned().into(), next, stream: None, partial: Vec::new() })
+        Ok(Watch {
+            client: self.clone(),
+            prefix: prefix.to_owned().into(),
+            next,
+            stream: None,
+            partial: Vec::new(),
+        })
     }
 }

@@ -11,8 +11,9 @@ use tonic::{Response, Status};
 use super::{
     Client, ClientError, Connection,
     v1::{
-        AcquireRequest, CloseSessionRequest, DescribeLockRequest, KeepAliveRequest, ListLocksRequest, LockDescription, NamedLock, OpenSessionReply,
-        OpenSessionRequest, ReleaseRequest, locks_client::LocksClient,
+        AcquireRequest, CloseSessionRequest, DescribeLockRequest, KeepAliveRequest, ListLocksRequest,
+        LockDescription, NamedLock, OpenSessionReply, OpenSessionRequest, ReleaseRequest,
+        locks_client::LocksClient,
     },
 };
 
@@ -184,7 +185,9 @@ impl Client {
             ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
             operation: Some(operation.id()),
         };
-        let reply = self.locks(request, |mut client, request| async move { client.open_session(request).await }).await?;
+        let reply = self
+            .locks(request, |mut client, request| async move { client.open_session(request).await })
+            .await?;
         operation.answered();
         Ok(reply)
     }
@@ -217,7 +220,10 @@ impl Client {
     /// A page of the held locks whose names begin with `prefix` and follow `after`. The last page is empty.
     pub async fn list_locks(&self, prefix: &str, after: &str) -> Result<Vec<NamedLock>, ClientError> {
         let request = ListLocksRequest { prefix: prefix.to_owned(), after: after.to_owned() };
-        Ok(self.locks(request, |mut client, request| async move { client.list_locks(request).await }).await?.locks)
+        Ok(self
+            .locks(request, |mut client, request| async move { client.list_locks(request).await })
+            .await?
+            .locks)
     }
 }
 

@@ -49,7 +49,8 @@ pub struct RedisArgs {
 /// Binds the port if `args` ask for it.
 pub async fn bind(args: &RedisArgs, is_insecure: bool) -> anyhow::Result<Option<Port>> {
     let Some(address) = &args.redis_listen else { return Ok(None) };
-    let port = Port::bind(REDIS, address, args.redis_cert.clone().zip(args.redis_key.clone()), is_insecure).await?;
+    let port =
+        Port::bind(REDIS, address, args.redis_cert.clone().zip(args.redis_key.clone()), is_insecure).await?;
     dolomedes_telemetry::notice!("streams at {}", port.url(None));
     Ok(Some(port))
 }

@@ -139,7 +139,10 @@ fn show(name: &str, lock: LockDescription, json: bool) -> anyhow::Result<()> {
         (false, true) => format!("{name} is free"),
         (false, false) => format!(
             "{} is held by session {} with fencing token {}; {} waiting",
-            name.replace(char::is_control, " "), lock.holder, lock.fence, lock.waiters
+            name.replace(char::is_control, " "),
+            lock.holder,
+            lock.fence,
+            lock.waiters
         ),
     };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")

@@ -4,7 +4,10 @@ use std::{io::Write as _, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use dolomedes_netproto::wire::{Client, v1::{self, condition::Condition::Held, operation::Operation as Op}};
+use dolomedes_netproto::wire::{
+    Client,
+    v1::{self, condition::Condition::Held, operation::Operation as Op},
+};
 use dolomedes_raft::machine::limits::TTL_MS;
 use serde_json::{Value, json};
 

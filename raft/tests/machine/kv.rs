@@ -6,8 +6,8 @@ use dolomedes_raft::{
     command::{
         Command, Entry, Reply,
         kv::{
-            Call, DeleteRangeRequest, Empty, Fault, KeyValue, LeaseGrantRequest, Op, Outcome, PutRequest, RangeRequest,
-            Request, Response, ResponseOp, TxnRequest,
+            Call, DeleteRangeRequest, Empty, Fault, KeyValue, LeaseGrantRequest, Op, Outcome, PutRequest,
+            RangeRequest, Request, Response, ResponseOp, TxnRequest,
         },
     },
 };
@@ -32,7 +32,9 @@ fn op(word: &str) -> Op {
             Op::Put(PutRequest { key: owned(key), value: owned(value), lease: at, ..PutRequest::default() })
         }
         ("-", None) => Op::Delete(DeleteRangeRequest { key, range_end, prev_kv: false }),
-        ("?", None) => Op::Range(RangeRequest { key, range_end, revision: at.cast_signed(), ..RangeRequest::default() }),
+        ("?", None) => {
+            Op::Range(RangeRequest { key, range_end, revision: at.cast_signed(), ..RangeRequest::default() })
+        }
         _ => panic!("unknown operation {word}"),
     }
 }
@@ -48,7 +50,10 @@ fn call(request: impl Into<Request>) -> Call {
 pub(super) fn command(words: &mut Words<'_>) -> Command {
     let request = match words.next() {
         "txn" => txn(words.rest().into_iter().map(op)).into(),
-        "grant" => Request::Grant(LeaseGrantRequest { id: words.option("id").map_or(0, number), ttl: words.number() }),
+        "grant" => Request::Grant(LeaseGrantRequest {
+            id: words.option("id").map_or(0, number),
+            ttl: words.number(),
+        }),
         "revoke" => Request::Revoke(words.number()),
         "alive" => Request::KeepAlive(words.number()),
         "compact" => Request::Compact(words.number()),

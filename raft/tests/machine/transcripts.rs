@@ -8,9 +8,9 @@ use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
-    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill, MakeStrict,
-    MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId, QueueState, Reply,
-    RequeueFrom, SetAuthority,
+    Attached, Claimed, Command, Completion, CompletionVerdict, Consumer, Entry, LeaseRef, LeaseRefill,
+    MakeStrict, MessageId, MessageResult, NewMessage, Outcome, PolitenessUpdate, QueueConfig, QueueId,
+    QueueState, Reply, RequeueFrom, SetAuthority,
     filtered_put::FilteredPut,
     item_keys::{ClaimItems, ClaimKeys, ItemClaim, KeyClaim},
     placement::{RestorePart, SetPlacement},

@@ -48,8 +48,10 @@ fn equals(key: Bytes, target: Target, operand: Operand) -> Compare {
 
 impl Ports {
     pub(super) fn new(addresses: &[String]) -> Option<Self> {
-        let endpoints = addresses.iter().filter_map(|address| Endpoint::from_shared(format!("http://{address}")).ok());
-        let channels = Vec::from_iter(endpoints.map(|endpoint| endpoint.timeout(CALL_TIMEOUT).connect_lazy()));
+        let endpoints =
+            addresses.iter().filter_map(|address| Endpoint::from_shared(format!("http://{address}")).ok());
+        let channels =
+            Vec::from_iter(endpoints.map(|endpoint| endpoint.timeout(CALL_TIMEOUT).connect_lazy()));
         (!channels.is_empty()).then_some(Self(channels))
     }
 
@@ -64,7 +66,12 @@ impl Ports {
     }
 
     async fn range(&self, key: Bytes) -> Option<Option<kv::KeyValue>> {
-        Some(answer(KvClient::new(self.any()).range(RangeRequest { key, ..RangeRequest::default() })).await?.kvs.pop())
+        Some(
+            answer(KvClient::new(self.any()).range(RangeRequest { key, ..RangeRequest::default() }))
+                .await?
+                .kvs
+                .pop(),
+        )
     }
 
     /// The outer `None` is a read that has failed.
@@ -75,20 +82,26 @@ impl Ports {
     /// Returns the revision if the key had the `expected` value. The outer `None` is an unknown outcome.
     pub(super) async fn set(&self, key: &str, value: u64, expected: Option<u64>) -> Option<Option<u64>> {
         let key = Bytes::from(key.to_owned());
-        let compare = expected.map(|value| equals(key.clone(), Target::Value, Operand::Value(bytes_of(value))));
+        let compare =
+            expected.map(|value| equals(key.clone(), Target::Value, Operand::Value(bytes_of(value))));
         self.put_if(compare, key, value).await
     }
 
     async fn put_if(&self, compare: Option<Compare>, key: Bytes, value: u64) -> Option<Option<u64>> {
         let put = Op::Put(PutRequest { key, value: bytes_of(value), ..PutRequest::default() });
-        let txn = TxnRequest { compare: Vec::from_iter(compare), success: vec![put.into()], failure: Vec::new() };
+        let txn =
+            TxnRequest { compare: Vec::from_iter(compare), success: vec![put.into()], failure: Vec::new() };
         let TxnResponse { header, succeeded, .. } = answer(KvClient::new(self.any()).txn(txn)).await?;
         Some(header.filter(|_| succeeded).map(|header| header.revision))
     }
 }
 
 /// Takes the lock again and again. The revision that created a holder's key is its fencing token.
-pub(super) async fn hold(shared: Arc<Shared>, ports: Ports, client: u32) -> Result<ClientHistory, ClientError> {
+pub(super) async fn hold(
+    shared: Arc<Shared>,
+    ports: Ports,
+    client: u32,
+) -> Result<ClientHistory, ClientError> {
     let mut writes = Vec::new();
     while !shared.stopped() {
         let grant = LeaseGrantRequest { ttl: LEASE_TTL, id: 0 };
@@ -100,7 +113,13 @@ pub(super) async fn hold(shared: Arc<Shared>, ports: Ports, client: u32) -> Resu
     Ok(ClientHistory::EtcdLocks(writes))
 }
 
-async fn take_turn(shared: &Shared, ports: &Ports, client: u32, lease: u64, writes: &mut Vec<Guarded>) -> Option<()> {
+async fn take_turn(
+    shared: &Shared,
+    ports: &Ports,
+    client: u32,
+    lease: u64,
+    writes: &mut Vec<Guarded>,
+) -> Option<()> {
     let request = LockRequest { name: format!("{}-lock", shared.name).into(), lease };
     let key = answer(LockClient::new(ports.any()).lock(request)).await?.key;
     let fence = ports.range(key.clone()).await??.create_revision;
@@ -111,7 +130,8 @@ async fn take_turn(shared: &Shared, ports: &Ports, client: u32, lease: u64, writ
         }
         let is_held = equals(key.clone(), Target::Create, Operand::CreateRevision(fence.cast_signed()));
         let asked = shared.now();
-        let version = ports.put_if(Some(is_held), format!("{}-guarded", shared.name).into(), fence).await.flatten();
+        let version =
+            ports.put_if(Some(is_held), format!("{}-guarded", shared.name).into(), fence).await.flatten();
         let span = shared.span(asked);
         if version.is_some() {
             shared.note(span.ended, Kind::EtcdGuarded);
@@ -122,7 +142,11 @@ async fn take_turn(shared: &Shared, ports: &Ports, client: u32, lease: u64, writ
 }
 
 /// Collects the changes from revision `from` on until the [`END`] key is written, and resumes as etcd's clients do.
-pub(super) async fn follow(shared: Arc<Shared>, ports: Ports, from: u64) -> Result<ClientHistory, ClientError> {
+pub(super) async fn follow(
+    shared: Arc<Shared>,
+    ports: Ports,
+    from: u64,
+) -> Result<ClientHistory, ClientError> {
     let mut watched = Vec::<Change>::new();
     loop {
         let create = WatchCreateRequest {
@@ -132,11 +156,15 @@ pub(super) async fn follow(shared: Arc<Shared>, ports: Ports, from: u64) -> Resu
             ..WatchCreateRequest::default()
         };
         let requests = stream::iter([WatchRequest { request: Some(watch_request::Request::Create(create)) }]);
-        let Some(mut responses) = answer(WatchClient::new(ports.any()).watch(requests)).await else { continue };
+        let Some(mut responses) = answer(WatchClient::new(ports.any()).watch(requests)).await else {
+            continue;
+        };
 
         while let Some(Ok(response)) = responses.next().await {
             if response.canceled {
-                return Err(ClientError::Refused(Status::out_of_range(format!("a watch was cancelled: {response:?}"))));
+                return Err(ClientError::Refused(Status::out_of_range(format!(
+                    "a watch was cancelled: {response:?}"
+                ))));
             }
             for kv in response.events.into_iter().filter_map(|event| event.kv) {
                 if kv.key.ends_with(END.as_bytes()) {

@@ -37,7 +37,11 @@ pub(super) fn bytes_of(value: u64) -> Bytes {
 }
 
 /// With `etcd`, the client uses those ports.
-pub(super) async fn write(shared: Arc<Shared>, etcd: Option<Ports>, client: u32) -> Result<super::ClientHistory, ClientError> {
+pub(super) async fn write(
+    shared: Arc<Shared>,
+    etcd: Option<Ports>,
+    client: u32,
+) -> Result<super::ClientHistory, ClientError> {
     let mut history = ClientHistory::default();
     let mut rng = fastrand::Rng::with_seed(client.into());
     // The last value this client saw in each register.
@@ -97,7 +101,12 @@ async fn get(shared: &Shared, key: &str) -> Result<Option<Option<u64>>, ClientEr
 }
 
 /// Returns the revision if the key had the `expected` value. The outer `None` is an unknown outcome.
-async fn set(shared: &Shared, key: &str, value: u64, expected: Option<u64>) -> Result<Option<Option<u64>>, ClientError> {
+async fn set(
+    shared: &Shared,
+    key: &str,
+    value: u64,
+    expected: Option<u64>,
+) -> Result<Option<Option<u64>>, ClientError> {
     let key = Bytes::from(key.to_owned());
     let expected = expected.map(|value| v1::ValueIs { key: key.clone(), value: bytes_of(value) });
     let condition = expected.map(|it| v1::Condition { condition: Some(v1::condition::Condition::Value(it)) });

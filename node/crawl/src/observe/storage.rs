@@ -88,7 +88,9 @@ fn queues(samples: &mut Samples, group: &Group) {
         });
         gauge("crawler_task_queue_capacity", "Limit on the queue length", |queue| queue.config.capacity);
         gauge("crawler_task_queue_ready", "Messages that wait for a consumer", |queue| queue.counters.ready);
-        gauge("crawler_task_queue_accepted", "Messages that the queue has ever accepted", |queue| queue.counters.accepted);
+        gauge("crawler_task_queue_accepted", "Messages that the queue has ever accepted", |queue| {
+            queue.counters.accepted
+        });
         gauge("crawler_task_queue_done", "Messages that were completed", |queue| queue.counters.done);
         gauge("crawler_task_queue_leased", "Messages leased", |queue| queue.counters.leased);
         gauge("crawler_task_queue_dead_letters", "Dead letters in the queue", |queue| queue.counters.dead);

@@ -82,8 +82,11 @@ impl Locks for LockService {
 
     async fn list_locks(&self, request: Request<v1::ListLocksRequest>) -> Answer<v1::ListLocksReply> {
         let here = |group: Group, request: v1::ListLocksRequest| async move {
-            let found = read(&group, move |state| state.locks(&request.prefix, Some(&request.after), MAX_LOCKS)).await?;
-            let named = |lock: LockInfo| v1::NamedLock { name: lock.name.clone(), lock: Some(describe(lock)) };
+            let found =
+                read(&group, move |state| state.locks(&request.prefix, Some(&request.after), MAX_LOCKS))
+                    .await?;
+            let named =
+                |lock: LockInfo| v1::NamedLock { name: lock.name.clone(), lock: Some(describe(lock)) };
             Ok(v1::ListLocksReply { locks: found.into_iter().map(named).collect() })
         };
         self.0.rpc.serve(META, request, here, there!(LocksClient.list_locks)).await

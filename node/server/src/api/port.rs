@@ -67,10 +67,13 @@ impl Port {
         );
         let files = files.map(|(cert, key)| watch_files(name, cert, key)).transpose().map_err(Usage)?;
         let socket = TcpListener::bind(address).await.with_context(|| {
-            format!("--{name}-listen {address}: cannot listen; choose a free port on an address of this machine")
+            format!(
+                "--{name}-listen {address}: cannot listen; choose a free port on an address of this machine"
+            )
         })?;
 
-        let local = socket.local_addr().with_context(|| format!("--{name}-listen: cannot read the address"))?;
+        let local =
+            socket.local_addr().with_context(|| format!("--{name}-listen: cannot read the address"))?;
         ensure!(
             !is_insecure || local.ip().is_loopback(),
             Usage(anyhow!("--insecure is for loopback addresses, and --{name}-listen {address} is not one"))
@@ -83,7 +86,12 @@ impl Port {
     pub fn url(&self, advertise: Option<&str>) -> String {
         let address = advertise.filter(|_| self.local.ip().is_unspecified()).unwrap_or(&self.address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        format!("{}{}://{host}:{}", self.protocol.scheme, if self.has_tls { "s" } else { "" }, self.local.port())
+        format!(
+            "{}{}://{host}:{}",
+            self.protocol.scheme,
+            if self.has_tls { "s" } else { "" },
+            self.local.port()
+        )
     }
 
     /// Passes each connection to `serve`, which should end it once `stopping` is cancelled and its requests are answered.

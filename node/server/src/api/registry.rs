@@ -163,14 +163,17 @@ fn watch_replies(Changes { events, next }: Changes, feed: &Feed) -> Vec<v1::Watc
 
 fn key_changes(event: command::Event) -> Vec<v1::Change> {
     let revision = event.revision;
-    let change = |key, value, session: Option<u64>| v1::Change { revision, key, value, session: session.unwrap_or(0) };
+    let change =
+        |key, value, session: Option<u64>| v1::Change { revision, key, value, session: session.unwrap_or(0) };
     match event.change {
         command::Change::Set { key, value, session } => vec![change(key, Some(value), session)],
         command::Change::Deleted { key, session } => vec![change(key, None, session)],
-        command::Change::Keys(changes) => Vec::from_iter(changes.events.iter().map(|event| match event.after() {
-            Some(after) => change(after.key.clone(), Some(after.value.clone()), after.session()),
-            None => change(event.key().clone(), None, changes.ended_session),
-        })),
+        command::Change::Keys(changes) => {
+            Vec::from_iter(changes.events.iter().map(|event| match event.after() {
+                Some(after) => change(after.key.clone(), Some(after.value.clone()), after.session()),
+                None => change(event.key().clone(), None, changes.ended_session),
+            }))
+        }
         _ => Vec::new(),
     }
 }

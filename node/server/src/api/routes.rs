@@ -9,8 +9,8 @@ use tonic::{server::NamedService, service::Routes};
 use tonic_health::ServingStatus;
 
 use super::{
-    Api, Role, auth, authority, cluster, disk, etcd, jobs, locks, monitor, nodes, placement, problems, queues,
-    records, registry, results, scaling, snapshots,
+    Api, Role, auth, authority, cluster, disk, etcd, jobs, locks, monitor, nodes, placement, problems,
+    queues, records, registry, results, scaling, snapshots,
 };
 use crate::{
     health::{Monitor, explain_outage},

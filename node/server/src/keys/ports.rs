@@ -18,7 +18,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Loads the operator's files of `--PORT-cert` and `--PORT-key`, and keeps reloading them. An invalid pair, as in the middle of a
 /// renewal, leaves the last one in use.
-pub(crate) fn watch_files(
+pub fn watch_files(
     port: &'static str,
     cert: PathBuf,
     key: PathBuf,

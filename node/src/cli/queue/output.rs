@@ -158,7 +158,11 @@ impl Format {
             object["due_ms"] = waiting.due_ms.into();
             return object.to_string();
         }
-        let due = if waiting.due_ms == 0 { "ready".to_owned() } else { format!("due in {} s", waiting.due_ms.div_ceil(1_000)) };
+        let due = if waiting.due_ms == 0 {
+            "ready".to_owned()
+        } else {
+            format!("due in {} s", waiting.due_ms.div_ceil(1_000))
+        };
         let payload = String::from_utf8_lossy(&found.payload).replace(char::is_control, " ");
         format!("{:<12} {:<24} {due}, attempt {}: {payload}", id(found.id), key(&waiting.key), found.attempt)
     }

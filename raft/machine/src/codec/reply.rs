@@ -164,7 +164,9 @@ pub fn decode_reply(bytes: Bytes) -> Result<Reply, DecodeError> {
         tag::STREAMS => Reply::Streams(
             Outcomes::decode(from.bytes()?).map_err(|_| from.decoder.error("malformed outcomes"))?,
         ),
-        tag::KV => Reply::Kv(Box::decode(from.bytes()?).map_err(|_| from.decoder.error("malformed outcome"))?),
+        tag::KV => {
+            Reply::Kv(Box::decode(from.bytes()?).map_err(|_| from.decoder.error("malformed outcome"))?)
+        }
         tag::SESSION => Reply::Session(from.uint()?),
         tag::KEPT => Reply::Kept(decode_flags(from)?),
         tag::ACQUIRED => Reply::Acquired(decode_acquired(from)?),

@@ -33,9 +33,9 @@ pub use self::{
         TxnReply,
     },
     queue::{
-        Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, MakeStrict, Message,
-        MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig, QueueState,
-        RequeueFrom, SweepCursor,
+        Attached, Claimed, Completion, CompletionVerdict, Counters, Grant, LeaseRef, LeaseRefill, MakeStrict,
+        Message, MessageResult, NewMessage, Outcome, PolitenessUpdate, PurgeFrom, PutStatus, QueueConfig,
+        QueueState, RequeueFrom, SweepCursor,
     },
 };
 

@@ -193,13 +193,17 @@ impl ApplyContext<'_, '_> {
         }
         // The retry that has held the key may be among the due messages that are not promoted yet.
         let (config, delayed) = (&context.queue.config, context.queue.delayed);
-        if config.is_strict && context.key.delayed > 0 && (delayed.from..=now).contains(&context.key.hold_until) {
+        if config.is_strict
+            && context.key.delayed > 0
+            && (delayed.from..=now).contains(&context.key.hold_until)
+        {
             claim.left = 0;
             return Ok(None);
         }
 
         let mut ready = context.next_ready(per_key.min(claim.left).min(context.room()), &mut claim.bytes)?;
-        if let Some(suspect) = ready.iter().position(|(_, message)| message.is_suspect(&context.queue.config)) {
+        if let Some(suspect) = ready.iter().position(|(_, message)| message.is_suspect(&context.queue.config))
+        {
             let is_alone = suspect == 0 && claim.left == limits::CLAIM_MESSAGES;
             ready.truncate(suspect + usize::from(is_alone));
             claim.left = 0;

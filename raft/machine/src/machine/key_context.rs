@@ -200,7 +200,11 @@ impl KeyContext<'_, '_> {
     }
 
     /// Leases the messages from [`Self::next_ready`], or the first of them. The key must already be leased.
-    pub(super) fn grant(&mut self, ready: Vec<(MessageId, Stored)>, bytes: &mut usize) -> Result<Vec<Message>> {
+    pub(super) fn grant(
+        &mut self,
+        ready: Vec<(MessageId, Stored)>,
+        bytes: &mut usize,
+    ) -> Result<Vec<Message>> {
         let mut messages = Vec::with_capacity(ready.len());
         for (id, message) in ready {
             self.leased()?.0.insert(id, Delivery { priority: message.priority, attempts: message.attempts });

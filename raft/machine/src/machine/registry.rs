@@ -12,7 +12,10 @@ use super::{
     records::{Item, decode_key, encode_key, take},
     tables::Table,
 };
-use crate::command::{Change, Compare, Refusal, RegistryOp, Reply, Revision, SessionId, TxnReply, kv::{Event, KeyValue}};
+use crate::command::{
+    Change, Compare, Refusal, RegistryOp, Reply, Revision, SessionId, TxnReply,
+    kv::{Event, KeyValue},
+};
 
 impl ApplyContext<'_, '_> {
     pub(super) fn txn(&mut self, compare: &[Compare], ops: &[RegistryOp]) -> Result<Reply> {
@@ -147,7 +150,8 @@ impl ApplyContext<'_, '_> {
         let (mut events, mut bytes) = (Vec::new(), 0);
         for key in keys {
             let found = self.registry_key(&key)?;
-            let found = found.ok_or_else(|| Error::corrupt("registry record", "a session refers to a missing key"))?;
+            let found = found
+                .ok_or_else(|| Error::corrupt("registry record", "a session refers to a missing key"))?;
             let event = Event::delete(found, self.next_revision()?);
             if self.group_counters()?.history_from == 0 {
                 self.change_key(event, Some(session))?;

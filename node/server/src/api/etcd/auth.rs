@@ -42,12 +42,19 @@ pub(super) struct Caller {
 impl Caller {
     pub(super) fn of<T>(request: Request<T>) -> (Self, T) {
         let (metadata, mut extensions, message) = request.into_parts();
-        (Self { credentials: extensions.remove(), requires_leader: metadata.contains_key("hasleader") }, message)
+        (
+            Self { credentials: extensions.remove(), requires_leader: metadata.contains_key("hasleader") },
+            message,
+        )
     }
 
     pub(super) fn may(&self, writes: bool) -> Result<(), Status> {
         let role = self.credentials.as_ref().map_or(Role::Admin, |credentials| credentials.role);
-        if role.includes(Role::Coordinate) || role == Role::Read && !writes { Ok(()) } else { Err(errors::denied()) }
+        if role.includes(Role::Coordinate) || role == Role::Read && !writes {
+            Ok(())
+        } else {
+            Err(errors::denied())
+        }
     }
 
     pub(super) fn check_leader(&self, api: &Api) -> Result<(), Status> {
@@ -67,7 +74,9 @@ impl Etcd {
     /// Returns when a long call must end, because its token is revoked or the node stops.
     pub(super) async fn interrupted(&self, caller: &Caller) -> Status {
         let revoked = async {
-            let Some(Credentials { token, .. }) = &caller.credentials else { return std::future::pending().await };
+            let Some(Credentials { token, .. }) = &caller.credentials else {
+                return std::future::pending().await;
+            };
             while !matches!(self.0.api.role(token).await, Err(Denial::Invalid(_))) {
                 tokio::time::sleep(RECHECK_INTERVAL).await;
             }
@@ -112,10 +121,16 @@ impl Etcd {
 }
 
 /// The middleware of a secure cluster. It admits a call before its body is read.
-pub(super) async fn check(State(etcd): State<Etcd>, mut request: extract::Request, next: Next) -> axum::response::Response {
+pub(super) async fn check(
+    State(etcd): State<Etcd>,
+    mut request: extract::Request,
+    next: Next,
+) -> axum::response::Response {
     if request.uri().path() != LOGIN {
         let token = request.headers().get("token").or(request.headers().get("authorization"));
-        let Some(token) = token.and_then(|token| token.to_str().ok()) else { return errors::no_token().into_http() };
+        let Some(token) = token.and_then(|token| token.to_str().ok()) else {
+            return errors::no_token().into_http();
+        };
         let token = token.trim_start_matches("Bearer ").to_owned();
         match etcd.role(&token, errors::bad_token).await {
             Ok(role) => _ = request.extensions_mut().insert(Credentials { token, role }),

@@ -38,7 +38,13 @@ impl Cluster for Etcd {
             let url = timeout(api.node.extend(MEMBER_TIMEOUT), api.etcd_url_of(id)).await.ok().flatten();
             // Go's client does not use a learner, but a node that has the port answers every call.
             let is_learner = url.is_none() && !voters.contains(&id);
-            Member { id, name: format!("node-{id}"), peer_urls: vec![address], client_urls: Vec::from_iter(url), is_learner }
+            Member {
+                id,
+                name: format!("node-{id}"),
+                peer_urls: vec![address],
+                client_urls: Vec::from_iter(url),
+                is_learner,
+            }
         });
         let members = join_all(members).await;
         Ok(Response::new(MemberListResponse { header: self.header(self.replica().await?.0), members }))

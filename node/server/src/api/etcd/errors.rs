@@ -23,10 +23,18 @@ pub(super) fn of_fault(fault: Fault) -> Status {
         Fault::TtlTooLarge => (OutOfRange, "too large lease TTL"),
 
         Fault::KeyTooLong => (InvalidArgument, "a key has at most 4096 bytes"),
-        Fault::TooMuchWork => (InvalidArgument, "the request reads or changes too many keys at once; split its range"),
-        Fault::ReplyTooLarge => (InvalidArgument, "the reply would exceed 64 MiB; read the range in pages, with a limit"),
-        Fault::LeaseFull => (FailedPrecondition, "the lease has 65536 keys, which is the most; grant another"),
-        Fault::TooManyLeases => (ResourceExhausted, "there are 262144 leases, which is the most; revoke some"),
+        Fault::TooMuchWork => {
+            (InvalidArgument, "the request reads or changes too many keys at once; split its range")
+        }
+        Fault::ReplyTooLarge => {
+            (InvalidArgument, "the reply would exceed 64 MiB; read the range in pages, with a limit")
+        }
+        Fault::LeaseFull => {
+            (FailedPrecondition, "the lease has 65536 keys, which is the most; grant another")
+        }
+        Fault::TooManyLeases => {
+            (ResourceExhausted, "there are 262144 leases, which is the most; revoke some")
+        }
     };
     Status::new(code, format!("etcdserver: {text}"))
 }

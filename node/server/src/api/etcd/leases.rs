@@ -7,7 +7,10 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     Caller, Etcd,
     auth::Replies,
-    wire::{HeaderResponse, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveResponse, lease_server::Lease},
+    wire::{
+        HeaderResponse, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveResponse,
+        lease_server::Lease,
+    },
 };
 use crate::api::Answer;
 
@@ -49,7 +52,8 @@ impl Lease for Etcd {
         let (caller, requests) = Caller::of(request);
         self.stream(caller, |etcd, caller, replies| async move {
             let (etcd, caller) = (&etcd, &caller);
-            let renew = |request: Result<LeaseId, Status>| async move { etcd.keep_alive(caller, request?.id).await };
+            let renew =
+                |request: Result<LeaseId, Status>| async move { etcd.keep_alive(caller, request?.id).await };
             let mut renewed = requests.map(renew).buffered(KEEPALIVES);
             while let Some(reply) = renewed.next().await {
                 let _ = replies.send(Ok(reply?)).await;
@@ -58,12 +62,21 @@ impl Lease for Etcd {
         })
     }
 
-    async fn lease_time_to_live(&self, request: Request<LeaseTimeToLiveRequest>) -> Answer<LeaseTimeToLiveResponse> {
+    async fn lease_time_to_live(
+        &self,
+        request: Request<LeaseTimeToLiveRequest>,
+    ) -> Answer<LeaseTimeToLiveResponse> {
         let (caller, request) = Caller::of(request);
         let mut outcome = self.run(&caller, kv::Request::TimeToLive(request)).await?;
         let ended = kv::Lease { id: request.id, left: -1, ..kv::Lease::default() };
         let kv::Lease { id, ttl: granted_ttl, left: ttl, keys } = outcome.leases.pop().unwrap_or(ended);
-        Ok(Response::new(LeaseTimeToLiveResponse { header: self.header(outcome.revision), id, ttl, granted_ttl, keys }))
+        Ok(Response::new(LeaseTimeToLiveResponse {
+            header: self.header(outcome.revision),
+            id,
+            ttl,
+            granted_ttl,
+            keys,
+        }))
     }
 
     async fn lease_leases(&self, request: Request<Empty>) -> Answer<LeaseLeasesResponse> {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use dolomedes_raft::command::{
     Revision,
     kv::{
-        self, Compare, DeleteRangeRequest, Fault, KeyRange, KeyValue, LeaseGrantRequest, Op, PutRequest, RangeRequest,
-        TxnRequest,
+        self, Compare, DeleteRangeRequest, Fault, KeyRange, KeyValue, LeaseGrantRequest, Op, PutRequest,
+        RangeRequest, TxnRequest,
         compare::{Operand, Target},
     },
 };
@@ -48,7 +48,8 @@ impl Lock for Etcd {
 
         let named = |suffix: &str| Bytes::from([&name, suffix.as_bytes()].concat());
         let (key, line) = (named(&format!("/{lease:x}")), KeyRange { key: named("/"), end: named("0") });
-        let contender = Contender { etcd: self.clone(), caller, key: key.clone(), lease, line, created: None };
+        let contender =
+            Contender { etcd: self.clone(), caller, key: key.clone(), lease, line, created: None };
         // In a task, so that it can leave the line when the call is cancelled.
         let (answer, answered) = oneshot::channel();
         tokio::spawn(contender.run(answer));
@@ -95,7 +96,8 @@ impl Contender {
         {
             line = range.kvs;
         }
-        let own = line.iter().find(|kv| kv.key == self.key).ok_or_else(|| errors::of_fault(Fault::KeyNotFound))?;
+        let own =
+            line.iter().find(|kv| kv.key == self.key).ok_or_else(|| errors::of_fault(Fault::KeyNotFound))?;
         self.created = (own.version == 1).then_some(outcome.revision);
         let ahead = line.iter().filter(|kv| kv.create_revision < own.create_revision);
         Ok((outcome.revision, ahead.map(|kv| kv.key.clone()).collect()))
@@ -108,7 +110,10 @@ impl Contender {
         loop {
             let end = follower.end();
             while cursor.next < end {
-                let events = follower.read(&mut cursor, end).await?.ok_or_else(|| errors::of_fault(Fault::Compacted))?;
+                let events = follower
+                    .read(&mut cursor, end)
+                    .await?
+                    .ok_or_else(|| errors::of_fault(Fault::Compacted))?;
                 for event in events.iter().filter(|event| event.after().is_none()) {
                     if *event.key() == self.key {
                         return Err(errors::of_fault(Fault::LeaseNotFound));
@@ -130,7 +135,12 @@ impl Contender {
     async fn leave(&self) {
         let Some(created) = self.created else { return };
         let operand = Some(Operand::ModRevision(created.cast_signed()));
-        let compare = vec![Compare { target: Target::Mod.into(), key: self.key.clone(), operand, ..Compare::default() }];
+        let compare = vec![Compare {
+            target: Target::Mod.into(),
+            key: self.key.clone(),
+            operand,
+            ..Compare::default()
+        }];
         let txn = TxnRequest { compare, success: vec![delete(self.key.clone()).into()], failure: Vec::new() };
         let _ = self.etcd.run(&self.caller, Op::Txn(txn).into()).await;
     }

@@ -63,7 +63,8 @@ impl Tail {
             return None;
         }
         for batch in self.batches.range(self.batches.partition_point(|batch| batch.next <= from)..) {
-            let wanted = batch.events.iter().filter(|event| event.revision() >= from && range.contains(event.key()));
+            let wanted =
+                batch.events.iter().filter(|event| event.revision() >= from && range.contains(event.key()));
             let events = Vec::from_iter(wanted.cloned());
             if !events.is_empty() {
                 return Some(Batch { events, next: batch.next });
@@ -112,7 +113,11 @@ impl Follower {
     }
 
     /// Moves the cursor towards `end`, and returns the changes that it has passed. `None` if they are compacted.
-    pub(super) async fn read(&self, cursor: &mut Cursor, end: Revision) -> Result<Option<Vec<Event>>, Status> {
+    pub(super) async fn read(
+        &self,
+        cursor: &mut Cursor,
+        end: Revision,
+    ) -> Result<Option<Vec<Event>>, Status> {
         let recent = self.tail.borrow().read(&cursor.range, cursor.next);
         let batch = match recent {
             Some(batch) => Some(batch),

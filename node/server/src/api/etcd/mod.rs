@@ -72,7 +72,8 @@ pub struct EtcdArgs {
 /// Binds the port if `args` ask for it.
 pub async fn bind(args: &EtcdArgs, is_insecure: bool) -> anyhow::Result<Option<Port>> {
     let Some(address) = &args.etcd_listen else { return Ok(None) };
-    let port = Port::bind(ETCD, address, args.etcd_cert.clone().zip(args.etcd_key.clone()), is_insecure).await?;
+    let port =
+        Port::bind(ETCD, address, args.etcd_cert.clone().zip(args.etcd_key.clone()), is_insecure).await?;
     dolomedes_telemetry::notice!("etcd at {}", port.url(None));
     Ok(Some(port))
 }
@@ -81,7 +82,12 @@ pub async fn bind(args: &EtcdArgs, is_insecure: bool) -> anyhow::Result<Option<P
 pub fn serve(port: Port, api: &Api, advertise: &str) -> Serving {
     api.etcd_url.get_or_init(|| port.url(Some(advertise)));
     let stopping = CancellationToken::new();
-    let shared = Shared { api: api.clone(), meta: api.node.group(META), mirror: Mutex::default(), stopping: stopping.clone() };
+    let shared = Shared {
+        api: api.clone(),
+        meta: api.node.group(META),
+        mirror: Mutex::default(),
+        stopping: stopping.clone(),
+    };
     let routes = Etcd(Arc::new(shared)).routes();
     port.serve(api, advertise, stopping.clone(), move |socket, pass| {
         serve_client(socket, pass, routes.clone(), stopping.child_token())
@@ -110,7 +116,9 @@ impl Etcd {
             .add_service(lock_server::LockServer::new(self.clone()))
             .add_service(cluster_server::ClusterServer::new(self.clone()))
             .add_service(maintenance_server::MaintenanceServer::new(self.clone()))
-            .add_service(auth_server::AuthServer::new(self.clone()).max_decoding_message_size(MAX_LOGIN_BYTES));
+            .add_service(
+                auth_server::AuthServer::new(self.clone()).max_decoding_message_size(MAX_LOGIN_BYTES),
+            );
         if !self.0.api.is_secure() {
             return routes.prepare();
         }
@@ -120,7 +128,12 @@ impl Etcd {
     fn header(&self, revision: u64) -> Option<ResponseHeader> {
         let node = &self.0.api.node;
         let raft_term = self.0.meta.as_ref().map_or(0, |meta| meta.watch().borrow().term);
-        Some(ResponseHeader { cluster_id: node.cluster() as u64, member_id: node.number(), revision, raft_term })
+        Some(ResponseHeader {
+            cluster_id: node.cluster() as u64,
+            member_id: node.number(),
+            revision,
+            raft_term,
+        })
     }
 
     /// Runs a call for `caller`. A fault is an error.

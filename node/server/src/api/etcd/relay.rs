@@ -57,8 +57,11 @@ impl Api {
 
     pub(super) async fn follow_keys(&self, request: Request<FollowRequest>) -> Answer<Replies<Batch>> {
         let here = |group: Group, FollowRequest { from, key, range_end }| async move {
-            let (feed, reads) =
-                if key.is_empty() { (Feed::All, usize::MAX) } else { (Feed::Keys(KeyRange { key, end: range_end }), 1) };
+            let (feed, reads) = if key.is_empty() {
+                (Feed::All, usize::MAX)
+            } else {
+                (Feed::Keys(KeyRange { key, end: range_end }), 1)
+            };
             let watch = Watch::start(group, self.feeds.clone(), feed.clone(), from).await?;
             Ok(stream(watch, reads, move |changes| vec![batch(changes, &feed)]))
         };
@@ -72,7 +75,12 @@ impl Api {
     /// The URL of a member's etcd port.
     pub(super) async fn etcd_url_of(&self, node: u64) -> Option<String> {
         let here = |_| async { Ok(self.describe_port()) };
-        self.rpc.serve_on(node, Request::new(Empty {}), here, there!(RelayClient.describe)).await.ok()?.into_inner().url
+        self.rpc
+            .serve_on(node, Request::new(Empty {}), here, there!(RelayClient.describe))
+            .await
+            .ok()?
+            .into_inner()
+            .url
     }
 }
 

@@ -41,7 +41,9 @@ impl watch_server::Watch for Etcd {
             let newest = etcd.status_of_keys(&caller).await?.revision;
             let (follower, client) = (etcd.follower(newest), Client { etcd, replies });
             let watches = BTreeMap::new();
-            Watches { client, caller, follower, watches, next_id: 0, newest, is_progress_asked: false }.run(requests).await
+            Watches { client, caller, follower, watches, next_id: 0, newest, is_progress_asked: false }
+                .run(requests)
+                .await
         })
     }
 }
@@ -76,7 +78,10 @@ struct Watches {
 impl Client {
     async fn send(&self, watch_id: i64, revision: Revision, response: WatchResponse) {
         // Without a client, the stream's task ends.
-        let _ = self.replies.send(Ok(WatchResponse { header: self.etcd.header(revision), watch_id, ..response })).await;
+        let _ = self
+            .replies
+            .send(Ok(WatchResponse { header: self.etcd.header(revision), watch_id, ..response }))
+            .await;
     }
 
     async fn send_events(&self, id: i64, watch: &Watch, mut events: Vec<Event>) {
@@ -91,7 +96,8 @@ impl Client {
             bytes += event.encoded_len();
             if watch.options.fragment && bytes > CALL_BYTES && !part.is_empty() {
                 let events = std::mem::take(&mut part);
-                self.send(id, revision, WatchResponse { events, fragment: true, ..WatchResponse::default() }).await;
+                self.send(id, revision, WatchResponse { events, fragment: true, ..WatchResponse::default() })
+                    .await;
                 bytes = event.encoded_len();
             }
             part.push(event);
@@ -100,7 +106,8 @@ impl Client {
     }
 
     async fn send_compacted(&self, id: i64, status: &Outcome) {
-        let response = WatchResponse { canceled: true, compact_revision: status.oldest, ..WatchResponse::default() };
+        let response =
+            WatchResponse { canceled: true, compact_revision: status.oldest, ..WatchResponse::default() };
         self.send(id, status.revision, response).await;
     }
 }
@@ -134,7 +141,13 @@ impl Watches {
             Some(Ask::Create(options)) => self.create(options).await?,
             Some(Ask::Cancel(cancel)) if self.watches.remove(&cancel.watch_id).is_some() => {
                 let revision = self.newest.max(self.follower.end() - 1);
-                self.client.send(cancel.watch_id, revision, WatchResponse { canceled: true, ..WatchResponse::default() }).await;
+                self.client
+                    .send(
+                        cancel.watch_id,
+                        revision,
+                        WatchResponse { canceled: true, ..WatchResponse::default() },
+                    )
+                    .await;
             }
             Some(Ask::Progress(_)) => {
                 self.newest = self.client.etcd.status_of_keys(&self.caller).await?.revision;
@@ -183,7 +196,11 @@ impl Watches {
             return Err("a stream has at most 65536 watches, and a key at most 4096 bytes");
         }
         if wanted != 0 {
-            return if self.watches.contains_key(&wanted) { Err("mvcc: duplicate watch ID provided on the WatchStream") } else { Ok(wanted) };
+            return if self.watches.contains_key(&wanted) {
+                Err("mvcc: duplicate watch ID provided on the WatchStream")
+            } else {
+                Ok(wanted)
+            };
         }
 
         while self.watches.contains_key(&self.next_id) {

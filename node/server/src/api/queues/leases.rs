@@ -5,8 +5,8 @@ use std::time::Duration;
 use dolomedes_netproto::{backoff::Backoff, wire::v1};
 use dolomedes_raft::{
     command::{
-        Claimed, Command, Completion, CompletionVerdict, Grant, LeaseRef, MakeStrict, Message, MessageId, MessageResult,
-        Outcome, PolitenessUpdate, Reply,
+        Claimed, Command, Completion, CompletionVerdict, Grant, LeaseRef, MakeStrict, Message, MessageId,
+        MessageResult, Outcome, PolitenessUpdate, Reply,
     },
     group::Group,
 };

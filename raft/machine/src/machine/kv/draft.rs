@@ -11,9 +11,9 @@ use crate::{
     command::{
         LogTime,
         kv::{
-            Compare, DeleteRangeRequest, DeleteRangeResponse, Event, Fault, KeyRange, KeyValue, Lease, Op, Outcome,
-            PutRequest, PutResponse, Request, RequestOp, Response, ResponseHeader, ResponseOp, TxnRequest,
-            TxnResponse,
+            Compare, DeleteRangeRequest, DeleteRangeResponse, Event, Fault, KeyRange, KeyValue, Lease, Op,
+            Outcome, PutRequest, PutResponse, Request, RequestOp, Response, ResponseHeader, ResponseOp,
+            TxnRequest, TxnResponse,
             compare::{Operand, Relation, Target},
         },
     },
@@ -59,9 +59,17 @@ pub(in crate::machine) struct Draft<'r, 'a> {
 
 impl<'r, 'a> Draft<'r, 'a> {
     /// For a log entry, whose work holds up the whole group.
-    pub(super) fn in_entry(rows: &'r Rows<'a>, tables: Tables, counters: GroupCounters, now: LogTime) -> Self {
-        let budget =
-            Budget { work: limits::KV_ENTRY_WORK, reply: limits::KV_REPLY_BYTES, changes: limits::KV_CHANGE_BYTES };
+    pub(super) fn in_entry(
+        rows: &'r Rows<'a>,
+        tables: Tables,
+        counters: GroupCounters,
+        now: LogTime,
+    ) -> Self {
+        let budget = Budget {
+            work: limits::KV_ENTRY_WORK,
+            reply: limits::KV_REPLY_BYTES,
+            changes: limits::KV_CHANGE_BYTES,
+        };
         Self { rows, tables, counters, now, budget, events: Vec::new() }
     }
 
@@ -98,7 +106,8 @@ impl<'r, 'a> Draft<'r, 'a> {
                 (new_keys, new_bytes) = (new_keys + 1, new_bytes + after.bytes());
             }
             if let Some(before) = &event.prev_kv {
-                (new_keys, new_bytes) = (new_keys.saturating_sub(1), new_bytes.saturating_sub(before.bytes()));
+                (new_keys, new_bytes) =
+                    (new_keys.saturating_sub(1), new_bytes.saturating_sub(before.bytes()));
             }
         }
 
@@ -125,7 +134,9 @@ impl<'r, 'a> Draft<'r, 'a> {
         };
 
         if !is_last {
-            changed.extend(self.events[earlier..].iter().map(|event| (event.key().clone(), event.after().cloned())));
+            changed.extend(
+                self.events[earlier..].iter().map(|event| (event.key().clone(), event.after().cloned())),
+            );
         }
         Ok(ResponseOp { response: Some(response) })
     }
@@ -182,7 +193,8 @@ impl<'r, 'a> Draft<'r, 'a> {
             Ok(())
         })?;
 
-        let (deleted, prev_kvs) = (found.len() as u64, if delete.prev_kv { found.clone() } else { Vec::new() });
+        let (deleted, prev_kvs) =
+            (found.len() as u64, if delete.prev_kv { found.clone() } else { Vec::new() });
         for before in found {
             self.record(Event::delete(before, self.counters.revision + 1))?;
         }
@@ -202,7 +214,9 @@ impl<'r, 'a> Draft<'r, 'a> {
     }
 
     fn lease(&mut self, id: u64, with_keys: bool) -> Step<Option<Lease>> {
-        let Some(mut lease) = self.session(id)?.map(|session| session.lease(id, self.now)) else { return Ok(None) };
+        let Some(mut lease) = self.session(id)?.map(|session| session.lease(id, self.now)) else {
+            return Ok(None);
+        };
         if with_keys {
             let (from, to) = under(self.tables.start(Table::SessionItem).u64(id).u8(Item::Key as u8).build());
             self.rows.visit(Family::State, (&from, &to), Order::Ascending, |row, _| {

@@ -6,10 +6,7 @@ use bytes::Bytes;
 use dolomedes_storage::engine::Family;
 use prost::Message as _;
 
-use super::{
-    Draft, Step,
-    draft::Overrides,
-};
+use super::{Draft, Step, draft::Overrides};
 use crate::{
     command::{
         Change,
@@ -36,9 +33,12 @@ struct Selection<'a> {
 
 impl Selection<'_> {
     fn offer(&mut self, mut kv: KeyValue) {
-        let RangeRequest { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } =
-            *self.request;
-        let is_within = |revision: u64, min, max| revision.cast_signed() >= min && (max == 0 || revision.cast_signed() <= max);
+        let RangeRequest {
+            min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, ..
+        } = *self.request;
+        let is_within = |revision: u64, min, max| {
+            revision.cast_signed() >= min && (max == 0 || revision.cast_signed() <= max)
+        };
         if !is_within(kv.mod_revision, min_mod_revision, max_mod_revision)
             || !is_within(kv.create_revision, min_create_revision, max_create_revision)
         {
@@ -78,7 +78,8 @@ fn order(request: &RangeRequest, one: &KeyValue, other: &KeyValue) -> Ordering {
 impl Draft<'_, '_> {
     pub(super) fn range(&mut self, request: &RangeRequest, changed: &Overrides) -> Step<RangeResponse> {
         let range = KeyRange::new(&request.key, &request.range_end);
-        let past = (request.revision > 0).then(|| self.at(request.revision.cast_unsigned(), &range)).transpose()?;
+        let past =
+            (request.revision > 0).then(|| self.at(request.revision.cast_unsigned(), &range)).transpose()?;
 
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         let mut selection = Selection { request, limit, kvs: Vec::new(), bytes: 0, more: false };

@@ -79,11 +79,14 @@ impl State<'_> {
             }
             let key = self.record::<Key>(&self.tables.of_key(Table::Key, queue, &name))?;
             let Some(key) = key.filter(|key| key.ready > 0) else { continue };
-            let leased = self.record::<Leased>(&self.tables.of_key(Table::Leased, queue, &name))?.unwrap_or_default();
+            let leased =
+                self.record::<Leased>(&self.tables.of_key(Table::Leased, queue, &name))?.unwrap_or_default();
             let (from, to) = under(self.tables.of_key(Table::Message, queue, &name));
             let is_ready = |row: &[u8]| !tail_id(row).is_ok_and(|id| leased.0.contains_key(&id));
             let room = (limit - found.len(), usize::MAX);
-            for (row, value) in Rows::new(self.reader).first_of(Family::State, (&from, &to), room, is_ready)? {
+            for (row, value) in
+                Rows::new(self.reader).first_of(Family::State, (&from, &to), room, is_ready)?
+            {
                 found.push(waiting(tail_id(&row)?, name.clone(), key.hold_until, Stored::decode(value)?));
             }
         }

@@ -8,7 +8,10 @@ use dolomedes_storage::{Result, engine::Family};
 
 use super::{CheckpointInfo, State, behind, checkpoint_info};
 use crate::{
-    command::{Change, Event, LogTime, Revision, SessionId, kv::{self, KeyRange, KeyValue}},
+    command::{
+        Change, Event, LogTime, Revision, SessionId,
+        kv::{self, KeyRange, KeyValue},
+    },
     machine::{
         kv::Draft,
         records::{Checkpoint, GroupCounters, PastCheckpoint, decode_event, decode_key},
@@ -159,9 +162,8 @@ impl State<'_> {
         if let Some(after) = after {
             range.0 = range.0.max(behind(self.tables.keyed(Table::Registry, after)));
         }
-        let keys = self.list(range, limit, |mut parts, value| {
-            decode_key(parts.bytes()?.into(), value).map(key_entry)
-        })?;
+        let keys = self
+            .list(range, limit, |mut parts, value| decode_key(parts.bytes()?.into(), value).map(key_entry))?;
         Ok(RegistryPage { revision, more: keys.len() == limit, keys })
     }
 

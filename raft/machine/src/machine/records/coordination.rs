@@ -11,7 +11,10 @@ use prost::Message as _;
 
 use super::{Record, Timeline, VERSION, VERSION_2, open, open_either};
 use crate::{
-    command::{Change, Event, Fence, LogTime, Retention, Revision, SessionId, kv::{self, KeyValue}},
+    command::{
+        Change, Event, Fence, LogTime, Retention, Revision, SessionId,
+        kv::{self, KeyValue},
+    },
     machine::limits,
 };
 
@@ -224,7 +227,8 @@ pub(in crate::machine) fn decode_key(key: Bytes, row: Vec<u8>) -> Result<KeyValu
     let row = Bytes::from(row);
     let (format, mut from) = open_either("registry record", &row)?;
     let (create_revision, mod_revision) = (from.uint()?, from.uint()?);
-    let version = if format >= VERSION_2 { from.uint()? } else { 1 + u64::from(mod_revision > create_revision) };
+    let version =
+        if format >= VERSION_2 { from.uint()? } else { 1 + u64::from(mod_revision > create_revision) };
     let lease = from.option(Decoder::uint)?.unwrap_or(0);
     let value = row.slice(row.len() - from.remaining()..);
     Ok(KeyValue { key, create_revision, mod_revision, version, value, lease })
@@ -265,11 +269,16 @@ pub(in crate::machine) fn decode_event(revision: Revision, row: &[u8]) -> Result
             let session = from.option(Decoder::uint)?;
             Change::Set { key, value: Bytes::copy_from_slice(from.bytes()?), session }
         }
-        2 => Change::Deleted { key: Bytes::copy_from_slice(from.bytes()?), session: from.option(Decoder::uint)? },
+        2 => Change::Deleted {
+            key: Bytes::copy_from_slice(from.bytes()?),
+            session: from.option(Decoder::uint)?,
+        },
         3 => Change::Granted { lock: from.str()?.into(), session: from.uint()?, fence: from.uint()? },
         4 => Change::Released { lock: from.str()?.into(), session: from.uint()?, fence: from.uint()? },
         5 => Change::Checkpoint { name: from.str()?.into(), version: from.uint()?, removed: from.bool()? },
-        6 => Change::Keys(Arc::new(kv::Changes::decode(from.bytes()?).map_err(|_| from.error("malformed changes"))?)),
+        6 => Change::Keys(Arc::new(
+            kv::Changes::decode(from.bytes()?).map_err(|_| from.error("malformed changes"))?,
+        )),
         _ => return Err(from.error("unknown event kind").into()),
     };
     from.finish()?;

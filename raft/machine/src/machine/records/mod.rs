@@ -23,7 +23,8 @@ use crate::{
 pub(super) use self::{
     cluster::{Cluster, Node, RemovedNode, Token, VotersRow},
     coordination::{
-        Checkpoint, Client, GroupCounters, Holder, Item, Lock, NumberRow, PastCheckpoint, Session, decode_event, decode_key, encode_event, encode_key,
+        Checkpoint, Client, GroupCounters, Holder, Item, Lock, NumberRow, PastCheckpoint, Session,
+        decode_event, decode_key, encode_event, encode_key,
     },
     leased::{Delivery, Leased},
     shard::Shard,
