@@ -34,6 +34,8 @@ def test_a_secure_port_has_tls_and_roles():
 
     equal(put(tokens["coordinate"]).finish().stdout, "OK\n")
     contains(put("wrong").finish(2).stderr, "authentication failed")
+    status = etcdctl(port, f"--cacert={ca}", f"--user=any:{tokens['read']}", "endpoint", "status", scheme="https").finish().stdout
+    contains(status, f"{port}, {cluster.nodes[1].id:x}, 3.5.13, ")
     denied = ("PERMISSION_DENIED", "etcdserver: permission denied")
     equal((reader.get(b"k").count, producer.get(b"k"), Watches(producer).read()), (1, denied, denied))
     hidden = pb.TxnRequest(failure=[pb.RequestOp(request_txn=pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k"))]))])

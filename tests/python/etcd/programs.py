@@ -6,7 +6,7 @@ import json
 import aetcd
 
 from etcd.harness import ETCD, Client, etcdctl, lone_cluster, lone_port, port_of
-from kit import TIMEOUT, Cluster, contains, equal, wait_for
+from kit import TIMEOUT, Child, Cluster, contains, equal, wait_for
 
 
 def test_etcdctl_shares_the_registry():
@@ -38,7 +38,7 @@ def test_etcdctl_locks_elects_and_finds_the_members():
     first, second = map(port_of, cluster.nodes)
     contains(etcdctl(second, "member", "list").finish().stdout, f"http://127.0.0.1:{first}", f"http://127.0.0.1:{second}")
     equal(etcdctl(second, "endpoint", "health", "--cluster").finish().stderr.count("unhealthy"), 0)
-    equal(etcdctl(second, "endpoint", "status", "--cluster").finish().stdout.count(", true, "), 1)
+    equal(Child("etcdctl", f"--endpoints=127.0.0.1:{first},127.0.0.1:{second}", "endpoint", "status").finish().stdout.count(", true, "), 1)
 
     for command, holds in (["lock", "job"], "job/"), (["elect", "boss", "me"], "boss/"):
         holder = etcdctl(first, *command)

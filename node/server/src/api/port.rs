@@ -62,7 +62,7 @@ impl Port {
     ) -> anyhow::Result<Self> {
         let (name, number) = (protocol.name, protocol.number);
         ensure!(
-            is_address(address),
+            is_address(address) && !address.contains('/'),
             Usage(anyhow!("--{name}-listen `{address}`: expected HOST:PORT, such as 127.0.0.1:{number}"))
         );
         let files = files.map(|(cert, key)| watch_files(name, cert, key)).transpose().map_err(Usage)?;
