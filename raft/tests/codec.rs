@@ -466,6 +466,6 @@ fn rules_from_before_keys_had_a_bound_are_read_and_those_of_a_newer_release_refu
     let entry = Entry { stamp: 5, commands: vec![create] };
     assert_eq!(encode_entry(&entry), bytes);
     assert_eq!(decode_entry(bytes.clone().into()), Ok(entry));
-    bytes[15] = 4;
+    bytes[15] = 8;
     assert!(decode_entry(bytes.into()).unwrap_err().to_string().contains("newer release"));
 }
