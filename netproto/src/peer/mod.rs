@@ -44,7 +44,7 @@ use bytes::Bytes;
 pub use client::{PeerClient, SNAPSHOT_RATE};
 pub use hello::Member;
 pub use security::{MutualTls, Security, SecurityError};
-pub use server::{serve, serve_client};
+pub use server::{Duplex, serve, serve_client};
 pub use service::{PeerEndpoint, PeerService, ResponseStream, service};
 use tokio::sync::mpsc;
 pub use version::VersionMismatch;

@@ -111,9 +111,14 @@ pub fn serve(
     Box::pin(accept_all(listener, routes, security, clients, shutdown))
 }
 
+/// A connection of any kind. Boxed, its HTTP/2 server is compiled in this crate and not in the caller's, which is optimized less.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
+
 /// Serves prepared `routes` on a connection of a port that no member uses. After `stopping`, it takes no new request.
 pub fn serve_client(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Box<dyn Duplex>,
     pass: Arc<Pass>,
     routes: Routes,
     stopping: CancellationToken,

@@ -8,10 +8,11 @@ use dolomedes_netproto::wire::{
     Client,
     v1::{self, condition::Condition::Held, operation::Operation as Op},
 };
+use dolomedes_options::units;
 use dolomedes_raft::machine::limits::TTL_MS;
 use serde_json::{Value, json};
 
-use super::{Exit, Usage, to::To};
+use super::{Exit, Usage, queue::output::add, to::To};
 
 /// Keys per page.
 const PAGE: u32 = 100;
@@ -41,8 +42,8 @@ enum RegistryCommand {
         /// Only if the key has this revision; 0 means that it must not exist
         #[arg(long, value_name = "REVISION")]
         expect: Option<u64>,
-        /// Delete the key after this long, unless it is set again; at most 24h
-        #[arg(long, value_name = "DURATION", value_parser = super::time::time)]
+        /// Delete the key after this long, unless it is set again; at most 24h, and a bare number is seconds
+        #[arg(long, value_name = "DURATION", value_parser = units::seconds)]
         ttl: Option<u64>,
         #[command(flatten)]
         guard: Guard,
@@ -177,12 +178,15 @@ fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<
         .block_on(work)
 }
 
-fn say(text: &str) -> anyhow::Result<()> {
-    writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
+/// Keys and values need not be text.
+fn say(line: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    std::io::stdout().write_all(&[line.as_ref(), b"\n"].concat()).context("cannot write to standard output")
 }
 
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+/// `object` with a further field.
+fn with(mut object: Value, name: &str, bytes: &[u8]) -> Value {
+    add(&mut object, name, bytes);
+    object
 }
 
 /// Runs `dolomedes registry`.
@@ -196,13 +200,11 @@ pub(super) fn run_checkpoint(args: CheckpointArgs) -> anyhow::Result<Exit> {
 }
 
 fn key(key: &v1::Key) -> Value {
-    json!({
-        "key": text(&key.key),
-        "value": text(&key.value),
-        "created": key.created,
-        "revision": key.revision,
-        "session": (key.session != 0).then_some(key.session),
-    })
+    let mut object = with(with(json!({}), "key", &key.key), "value", &key.value);
+    object["created"] = key.created.into();
+    object["revision"] = key.revision.into();
+    object["session"] = (key.session != 0).then_some(key.session).into();
+    object
 }
 
 async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
@@ -210,16 +212,21 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
         RegistryCommand::Get { to, key: name, json } => {
             let found = to.client()?.get_key(name.clone()).await?;
             let found = found.with_context(|| format!("key `{name}` does not exist"))?;
-            say(&if json { key(&found).to_string() } else { text(&found.value) })?;
+            if json { say(key(&found).to_string())? } else { say(&found.value)? }
         }
         RegistryCommand::Set { to, expect, ttl, guard, key, value } => {
             let (client, mut session) = (to.client()?, 0);
-            if let Some(ms) = ttl {
-                ensure!((1..=TTL_MS).contains(&ms), Usage(anyhow!("--ttl: expected 1ms to 24h")));
-                session = client.open_expiring_session(Duration::from_millis(ms)).await?.session;
+            if let Some(seconds) = ttl {
+                ensure!((1..=TTL_MS / 1_000).contains(&seconds), Usage(anyhow!("--ttl: expected 1s to 24h")));
+                session = client.open_expiring_session(Duration::from_secs(seconds)).await?.session;
             }
             let set = v1::SetKey { key: key.clone().into(), value: value.into(), expect, session };
-            say(&write(&client, guard, &key, Op::Set(set)).await?.to_string())?;
+            let written = write(&client, guard, &key, Op::Set(set)).await;
+            // A command that polls with --expect would otherwise use up the sessions.
+            if session != 0 && written.is_err() {
+                let _ = client.close_session(session).await;
+            }
+            say(written?.to_string())?;
         }
         RegistryCommand::Delete { to, expect, guard, key } => {
             let delete = v1::DeleteKey { key: key.clone().into(), expect };
@@ -234,11 +241,10 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
                 let request = v1::ListRequest { prefix: prefix.clone().into(), after, limit: PAGE };
                 let page = client.list_keys(request).await?;
                 for found in &page.keys {
-                    let line = match json {
-                        true => key(found).to_string(),
-                        false => format!("{}\t{}", text(&found.key), text(&found.value)),
-                    };
-                    say(&line)?;
+                    match json {
+                        true => say(key(found).to_string())?,
+                        false => say([&found.key[..], &found.value].join(&b'\t'))?,
+                    }
                 }
                 match page.keys.last().filter(|_| page.more) {
                     Some(last) => after = last.key.clone(),
@@ -250,12 +256,12 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
             let mut watch = to.client()?.watch_keys(prefix, from).await?;
             loop {
                 for change in watch.changes().await? {
-                    let line = json!({
-                        "revision": change.revision,
-                        "key": text(&change.key),
-                        "value": change.value.as_deref().map(text),
-                    });
-                    say(&line.to_string())?;
+                    let mut line = with(json!({"revision": change.revision}), "key", &change.key);
+                    match &change.value {
+                        Some(value) => add(&mut line, "value", value),
+                        None => line["value"] = Value::Null,
+                    }
+                    say(line.to_string())?;
                 }
             }
         }
@@ -287,13 +293,8 @@ async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Exit> {
             if found.version == 0 {
                 bail!("checkpoint `{name}` does not exist");
             }
-            let value = text(&found.value);
-            say(&if json {
-                json!({"name": name, "version": found.version, "oldest": found.oldest, "value": value})
-                    .to_string()
-            } else {
-                value
-            })?;
+            let object = json!({"name": name, "version": found.version, "oldest": found.oldest});
+            if json { say(with(object, "value", &found.value).to_string())? } else { say(&found.value)? }
         }
         CheckpointCommand::Set { to, expect, keep, guard, name, value } => {
             let client = to.client()?;
@@ -301,7 +302,7 @@ async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Exit> {
             if !reply.written {
                 bail!("--expect failed: checkpoint `{name}` has version {}", reply.version);
             }
-            say(&reply.version.to_string())?;
+            say(reply.version.to_string())?;
         }
         CheckpointCommand::Delete { to, expect, guard, name } => {
             let client = to.client()?;
@@ -323,7 +324,7 @@ async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Exit> {
                         "version": change.version,
                         "removed": change.removed,
                     });
-                    say(&line.to_string())?;
+                    say(line.to_string())?;
                 }
             }
         }
@@ -333,7 +334,7 @@ async fn checkpoint(command: CheckpointCommand) -> anyhow::Result<Exit> {
             loop {
                 let page = client.checkpoint_history(&name, after).await?;
                 for past in &page {
-                    say(&json!({"version": past.version, "value": text(&past.value)}).to_string())?;
+                    say(with(json!({"version": past.version}), "value", &past.value).to_string())?;
                 }
                 match page.last() {
                     Some(last) => after = last.version,

@@ -50,7 +50,7 @@ def test_a_retry_keeps_the_order_of_its_key_and_holds_up_no_other():
     cluster("queue", "put", "work", "--key", "ann", "first", "second")
     cluster("queue", "put", "work", "--key", "bob", "other")
     equal(cluster("queue", "take", "work", "--", "sh", "-c", "m=$(cat); echo $m; [ $m != first ]").stdout.split(), ["first", "other"])
-    equal([(it["payload"], it["due_ms"] > 60_000) for it in listed(cluster, "queue", "peek", "work")], [("second", True), ("first", True)])
+    equal([(it["payload"], it["due_ms"] > 60_000) for it in listed(cluster, "queue", "peek", "work")], [("first", True), ("second", True)])
 
 
 def test_consumers_without_a_number_share_a_queue_and_their_stubs_live_beside_the_package():

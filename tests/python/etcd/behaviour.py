@@ -20,7 +20,7 @@ def test_the_port_is_closed_unless_asked_for_and_safe():
     start = ["node", "--insecure", "--listen=127.0.0.1:0", "--data-dir", temporary_directory()]
     contains(dolomedes(*start, "--etcd-listen=http://127.0.0.1:2379").finish(2).stderr, "HOST:PORT")
     contains(dolomedes(*start, "--etcd-listen=0.0.0.0:0").finish(2).stderr, "loopback")
-    equal(Client(lone_port())("Defragment", pb.DefragmentRequest())[0], "UNIMPLEMENTED")
+    contains(" ".join(Client(lone_port())("Defragment", pb.DefragmentRequest())), "UNIMPLEMENTED", "Maintenance/Defragment")
 
 
 def test_a_secure_port_has_tls_and_roles():

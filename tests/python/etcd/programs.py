@@ -27,6 +27,10 @@ def test_etcdctl_shares_the_registry():
     watch = etcdctl(port, "watch", "site/new", "--prev-kv", f"--rev={found['mod_revision']}")
     watch.wait_for("the change", lambda: watch.stdout == "PUT\nsite/new\n2\nsite/new\n3\n")
 
+    Client(port).put(b"\xff", b"\0\xfe")
+    equal((cluster("registry", "list").directory / "stdout").read_bytes().splitlines()[-1], b"\xff\t\0\xfe")
+    contains(cluster("registry", "list", "--json").stdout, '"key_base64":"/w=="', '"value_base64":"AP4="')
+
     lease = run("lease", "grant", "2").split()[1]
     run("put", "site/brief", "4", f"--lease={lease}")
     wait_for("the lease to end", lambda: "already expired" in run("lease", "timetolive", lease))

@@ -3,13 +3,16 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, anyhow, ensure};
-use dolomedes_netproto::admission::{Listener, Pass, STALL_TIMEOUT, Seats};
+use dolomedes_netproto::{
+    admission::{Listener, Pass, STALL_TIMEOUT, Seats},
+    peer::Duplex,
+};
 use dolomedes_options::Usage;
 use futures_util::future::BoxFuture;
 use tokio::{net::TcpListener, sync::watch, time::timeout};
 use tokio_io_timeout::TimeoutStream;
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
-use tokio_util::{either::Either, sync::CancellationToken, task::TaskTracker};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Api;
 use crate::{keys::ports::watch_files, startup::is_address};
@@ -17,11 +20,6 @@ use crate::{keys::ports::watch_files, startup::is_address};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node that stops waits for the requests in progress.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-
-type Tcp = std::pin::Pin<Box<TimeoutStream<tokio::net::TcpStream>>>;
-
-/// A client's connection.
-pub type Socket = Either<Tcp, Box<TlsStream<Tcp>>>;
 
 /// What differs between ports.
 pub struct Protocol {
@@ -100,7 +98,7 @@ impl Port {
         api: &Api,
         advertise: &str,
         stopping: CancellationToken,
-        serve: impl Fn(Socket, Arc<Pass>) -> BoxFuture<'static, ()> + Send + Sync + 'static,
+        serve: impl Fn(Box<dyn Duplex>, Arc<Pass>) -> BoxFuture<'static, ()> + Send + Sync + 'static,
     ) -> Serving {
         let issued = api.host_certificate(&[&self.address, advertise]);
         let serving = Serving { stopping: stopping.clone(), connections: TaskTracker::new() };
@@ -136,14 +134,14 @@ fn with_alpn(acceptor: &TlsAcceptor, alpn: Option<&[u8]>) -> TlsAcceptor {
     Arc::new(config).into()
 }
 
-async fn open(stream: tokio::net::TcpStream, acceptor: Option<TlsAcceptor>) -> Option<Socket> {
+async fn open(stream: tokio::net::TcpStream, acceptor: Option<TlsAcceptor>) -> Option<Box<dyn Duplex>> {
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(STALL_TIMEOUT));
     let stream = Box::pin(stream);
 
-    let Some(acceptor) = acceptor else { return Some(Either::Left(stream)) };
+    let Some(acceptor) = acceptor else { return Some(Box::new(stream)) };
     let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.ok()?.ok()?;
-    Some(Either::Right(Box::new(stream)))
+    Some(Box::new(stream))
 }
 
 impl Serving {

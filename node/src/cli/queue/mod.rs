@@ -1,6 +1,6 @@
 //! The `dolomedes queue` commands. [`output`] formats their output.
 
-mod output;
+pub(super) mod output;
 mod put;
 mod take;
 

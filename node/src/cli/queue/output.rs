@@ -35,7 +35,7 @@ pub(super) fn id(id: Option<v1::MessageId>) -> String {
 }
 
 /// Adds bytes as a string, or as `NAME_base64` if they are not UTF-8.
-fn add(to: &mut Value, name: &str, bytes: &[u8]) {
+pub(in crate::cli) fn add(to: &mut Value, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => to[name] = text.into(),
         Err(_) => to[format!("{name}_base64")] = BASE64.encode(bytes).into(),

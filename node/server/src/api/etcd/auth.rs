@@ -10,7 +10,7 @@ use dolomedes_raft::cluster::META;
 use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{
     Etcd, errors,
@@ -120,13 +120,14 @@ impl Etcd {
     }
 }
 
-/// The middleware of a secure cluster. It admits a call before its body is read.
+/// The port's middleware. It admits a call before its body is read.
 pub(super) async fn check(
     State(etcd): State<Etcd>,
     mut request: extract::Request,
     next: Next,
 ) -> axum::response::Response {
-    if request.uri().path() != LOGIN {
+    let uri = request.uri().clone();
+    if etcd.0.api.is_secure() && uri.path() != LOGIN {
         let token = request.headers().get("token").or(request.headers().get("authorization"));
         let Some(token) = token.and_then(|token| token.to_str().ok()) else {
             return errors::no_token().into_http();
@@ -137,7 +138,12 @@ pub(super) async fn check(
             Err(status) => return status.into_http(),
         }
     }
-    next.run(request).await
+
+    let response = next.run(request).await;
+    match Status::from_header_map(response.headers()) {
+        Some(status) if status.code() == Code::Unimplemented => errors::unimplemented(uri.path()).into_http(),
+        _ => response,
+    }
 }
 
 #[tonic::async_trait]

@@ -34,6 +34,7 @@ impl Cluster for Etcd {
     async fn member_list(&self, _: Request<Empty>) -> Answer<MemberListResponse> {
         let api = &self.0.api;
         let voters = self.0.meta.as_ref().map_or_default(|meta| meta.metrics().voters);
+        let scheme = if api.is_secure() { "https" } else { "http" };
         let members = api.node.members().into_iter().map(async |(id, address)| {
             let url = timeout(api.node.extend(MEMBER_TIMEOUT), api.etcd_url_of(id)).await.ok().flatten();
             // Go's client does not use a learner, but a node that has the port answers every call.
@@ -41,7 +42,7 @@ impl Cluster for Etcd {
             Member {
                 id,
                 name: format!("node-{id}"),
-                peer_urls: vec![address],
+                peer_urls: vec![format!("{scheme}://{address}")],
                 client_urls: Vec::from_iter(url),
                 is_learner,
             }

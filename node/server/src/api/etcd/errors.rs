@@ -70,6 +70,12 @@ pub(super) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
+pub(super) fn unimplemented(path: &str) -> Status {
+    Status::unimplemented(format!(
+        "Dolomedes does not serve {path}; manage members, tokens and snapshots with the `dolomedes` command"
+    ))
+}
+
 pub(super) fn no_token() -> Status {
     Status::invalid_argument("etcdserver: user name is empty")
 }

@@ -119,9 +119,6 @@ impl Etcd {
             .add_service(
                 auth_server::AuthServer::new(self.clone()).max_decoding_message_size(MAX_LOGIN_BYTES),
             );
-        if !self.0.api.is_secure() {
-            return routes.prepare();
-        }
         Routes::from(routes.into_axum_router().layer(from_fn_with_state(self.clone(), auth::check))).prepare()
     }
 

@@ -1,5 +1,7 @@
 //! Queries of messages that are leased or waiting.
 
+use std::{cmp::Reverse, collections::BTreeMap};
+
 use bytes::Bytes;
 use dolomedes_storage::{Result, engine::Family};
 
@@ -55,8 +57,7 @@ pub struct WaitingMessage {
 }
 
 impl State<'_> {
-    /// The first `limit` waiting messages: those of keys that are not leased as they would be delivered, then those of leased
-    /// keys, and then the delayed ones.
+    /// The first `limit` messages that are ready or delayed, by the time when they are due. Leased keys come after the others.
     pub fn waiting(&self, queue: QueueId, limit: usize) -> Result<Vec<WaitingMessage>> {
         let now = self.now()?;
         let waiting = |id, key, due: LogTime, message: Stored| {
@@ -92,11 +93,20 @@ impl State<'_> {
         }
 
         let delayed = self.tables.all_of_queue(Table::Delayed, queue);
-        found.extend(self.list(delayed, limit - found.len(), |mut parts, value| {
+        found.extend(self.list(delayed, limit, |mut parts, value| {
             parts.u64()?;
             let (due, key) = (parts.u64()?, parts.bytes()?.into());
             Ok(waiting(read_id(&mut parts)?, key, due, Stored::decode(value)?))
         })?);
+
+        let mut places = BTreeMap::new();
+        for (place, message) in found.iter().enumerate() {
+            places.entry(message.key.clone()).or_insert(place);
+        }
+        found.sort_by_key(|message| {
+            (message.due_ms, places[&message.key], Reverse(message.priority), message.id)
+        });
+        found.truncate(limit);
         Ok(found)
     }
 
