@@ -5,7 +5,7 @@ use std::{io::Write as _, time::Duration};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use dolomedes_netproto::wire::{
-    Client,
+    Client, ClientError,
     v1::{self, condition::Condition::Held, operation::Operation as Op},
 };
 use dolomedes_options::units;
@@ -223,7 +223,7 @@ async fn registry(command: RegistryCommand) -> anyhow::Result<Exit> {
             let set = v1::SetKey { key: key.clone().into(), value: value.into(), expect, session };
             let written = write(&client, guard, &key, Op::Set(set)).await;
             // A command that polls with --expect would otherwise use up the sessions.
-            if session != 0 && written.is_err() {
+            if session != 0 && written.as_ref().is_err_and(|error| !error.is::<ClientError>()) {
                 let _ = client.close_session(session).await;
             }
             say(written?.to_string())?;
