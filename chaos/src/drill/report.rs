@@ -323,7 +323,7 @@ mod tests {
         assert_eq!(json["found"][0]["promise"], "5: late workers change nothing");
         assert_eq!(
             json["promises"][4],
-            json!({ "promise": "who is late changes nothing", "verdict": "broken" })
+            json!({ "promise": "who is late changes nothing", "number": 5, "verdict": "broken" })
         );
         assert_eq!(json["gaps"]["without_a_new_key"]["worst_ms"], 8);
         assert_eq!(json["counts"]["of_them_lost"], 0);
