@@ -116,6 +116,37 @@ def test_the_lock_service_serves_in_order_and_forgets_who_has_left():
     equal(calls[4].result().value, b"job/68")
 
 
+def test_a_repeated_lock_call_that_is_cancelled_leaves_the_line():
+    client = Client(lone_port())
+    for lease in 1, 2:
+        client("LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600))
+    lock(client, b"job", 1).result()
+    # What a call leaves whose node has failed.
+    client.put(b"job/2", lease=2)
+
+    repeated = lock(client, b"job", 2)
+    wait_for("the call to wait", lambda: client.get(b"job/2").kvs[0].version == 2)
+    repeated.cancel()
+    wait_for("it to leave", lambda: client.get(b"job/2").count == 0, 20)
+
+
+def test_a_worker_serves_the_port_and_a_restore_keeps_the_keys_without_a_lease():
+    cluster, directory = lone_cluster(), temporary_directory()
+    client = Client(port_of(Node(ETCD, "--worker", "--join", cluster.addresses())))
+    client.put(b"brief", lease=client("LeaseGrant", pb.LeaseGrantRequest(TTL=600)).ID)
+    before = client.put(b"kept")
+    assert client("Status", pb.StatusRequest()).header.revision >= before
+
+    cluster("snapshot", "save", "--into", directory / "backups")
+    dolomedes("snapshot", "restore", "latest", "--from", directory / "backups", "--data-dir", directory / "restored", "--insecure").finish()
+    client = Client(port_of(Node(ETCD, data=directory / "restored")))
+    found = client.get(b"a", range_end=b"z")
+    watch = Watches(client).create(b"kept", start_revision=found.header.revision)
+    client.put(b"kept")
+    equal(([kv.key for kv in found.kvs], watch.events(1)[0].kv.version), ([b"kept"], 2))
+    assert Watches(client).create(b"kept", start_revision=before).read().canceled
+
+
 def test_keys_leases_and_history_survive_a_crash():
     node = Node(ETCD, "--groups", 1)
     client = Client(port_of(node))

@@ -21,6 +21,11 @@ impl ApplyContext<'_, '_> {
         let revision = counters.revision.max(skipped).saturating_add(1);
         *counters =
             GroupCounters { revision, oldest: revision.saturating_add(1), feed_bytes: 0, ..counters.clone() };
+
+        // etcd's clients watch from the revision that they have just read, so the feed must have it.
+        if counters.history_from > 0 {
+            self.emit_keys(Vec::new(), None)?;
+        }
         Ok(Reply::Done)
     }
 }

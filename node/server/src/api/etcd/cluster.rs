@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use dolomedes_raft::{cluster::META, command::kv::Empty};
+use dolomedes_raft::{
+    cluster::META,
+    command::kv::{self, Call, Empty},
+};
 use futures_util::{FutureExt as _, future::join_all};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -18,14 +21,24 @@ use crate::{api::Answer, service::read_replica};
 
 /// Clients choose features by it. From this release on, they trust the answer to a request for a watch's progress.
 const API_VERSION: &str = "3.5.13";
-/// A member that takes longer is listed without its URL.
+/// A member that takes longer is left out of the answer, or listed without its URL.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Etcd {
-    /// The revision and the bytes of the local replica.
+    /// The revision, from the leader if that answers soon, since this node may have no replica. Also the bytes of its replica.
     async fn replica(&self) -> Result<(u64, u64), Status> {
-        let Some(meta) = &self.0.meta else { return Ok((0, 0)) };
-        Ok(read_replica(meta, |state| Ok((state.revision()?, state.registry_bytes()?))).await?)
+        let (own, bytes) = match &self.0.meta {
+            Some(meta) => {
+                read_replica(meta, |state| Ok((state.revision()?, state.registry_bytes()?))).await?
+            }
+            None => (0, 0),
+        };
+        let api = &self.0.api;
+        let asking = api.run_kv(Call { request: Some(kv::Request::Status(Empty {})) });
+        match timeout(api.node.extend(MEMBER_TIMEOUT), asking).await {
+            Ok(Ok(outcome)) => Ok((outcome.revision, bytes)),
+            _ => Ok((own, bytes)),
+        }
     }
 }
 

@@ -33,8 +33,8 @@ struct Contender {
     lease: u64,
     /// The keys of all contenders.
     line: KeyRange,
-    /// The revision of its key, if this call has created that.
-    created: Option<Revision>,
+    /// The revision at which this call has put the key, unless that held the lock already.
+    joined: Option<Revision>,
 }
 
 #[tonic::async_trait]
@@ -48,8 +48,7 @@ impl Lock for Etcd {
 
         let named = |suffix: &str| Bytes::from([&name, suffix.as_bytes()].concat());
         let (key, line) = (named(&format!("/{lease:x}")), KeyRange { key: named("/"), end: named("0") });
-        let contender =
-            Contender { etcd: self.clone(), caller, key: key.clone(), lease, line, created: None };
+        let contender = Contender { etcd: self.clone(), caller, key: key.clone(), lease, line, joined: None };
         // In a task, so that it can leave the line when the call is cancelled.
         let (answer, answered) = oneshot::channel();
         tokio::spawn(contender.run(answer));
@@ -98,9 +97,12 @@ impl Contender {
         }
         let own =
             line.iter().find(|kv| kv.key == self.key).ok_or_else(|| errors::of_fault(Fault::KeyNotFound))?;
-        self.created = (own.version == 1).then_some(outcome.revision);
         let ahead = line.iter().filter(|kv| kv.create_revision < own.create_revision);
-        Ok((outcome.revision, ahead.map(|kv| kv.key.clone()).collect()))
+        let ahead = BTreeSet::from_iter(ahead.map(|kv| kv.key.clone()));
+
+        let was_holder = own.version > 1 && ahead.is_empty();
+        self.joined = (!was_holder).then_some(outcome.revision);
+        Ok((outcome.revision, ahead))
     }
 
     /// No key can get ahead of it later, so it only has to see the deletions.
@@ -133,8 +135,8 @@ impl Contender {
 
     /// Deletes its key, unless a later call has put that again and may hold the lock by now. If this fails, the lease ends it.
     async fn leave(&self) {
-        let Some(created) = self.created else { return };
-        let operand = Some(Operand::ModRevision(created.cast_signed()));
+        let Some(joined) = self.joined else { return };
+        let operand = Some(Operand::ModRevision(joined.cast_signed()));
         let compare = vec![Compare {
             target: Target::Mod.into(),
             key: self.key.clone(),
