@@ -1,9 +1,9 @@
 //! The parts that vary between repeated blocks, and their fields.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use dolomedes_page::{
-    content::tag,
+    content::{self, tag},
     convert,
     document::Document,
     html::{attribute, reference},
@@ -101,16 +101,18 @@ pub(super) fn varying<'a>(document: &'a Document<'a>, blocks: &[Element<'a>]) ->
     kept
 }
 
-/// How much the parts tell. A single part is not a record.
+/// How much the parts tell. A single part is not a record, and a link with its text is hardly one.
 pub(super) fn weight(parts: &[Part<'_>]) -> usize {
+    const LINK_DIVISOR: usize = 16;
     let of = |part: &Part<'_>, text: &str| {
         10 + if part.role == Role::Text { text.len().min(MAX_WEIGHT) } else { 0 }
     };
-    parts
-        .iter()
-        .filter(|_| parts.len() > 1)
-        .flat_map(|part| part.texts().map(move |text| of(part, text)))
-        .sum()
+    let weight: usize = parts.iter().flat_map(|part| part.texts().map(move |text| of(part, text))).sum();
+    match parts {
+        [] | [_] => 0,
+        [text, link] if link.role == Role::Link && text.steps == link.steps => weight.div_ceil(LINK_DIVISOR),
+        _ => weight,
+    }
 }
 
 impl<'a> Walk<'a> {
@@ -207,9 +209,12 @@ pub(super) fn fields<'a>(
         let mut suffixes = (0..if part.steps[0] == ":scope" { part.steps.len() } else { 1 })
             .rev()
             .map(|start| part.steps[start..].join(" > "));
-        let css = suffixes.find(finds_part).unwrap_or_else(|| part.steps.join(" > "));
+        let mut css = suffixes.find(finds_part).unwrap_or_else(|| part.steps.join(" > "));
         let column = header.and_then(|header| column(document, header, *element));
-        let (name, kind) = describe(part, *element, column);
+        let (name, mut kind) = describe(part, *element, column);
+        if is_sign(part) {
+            (css, kind) = (part.steps[1].clone(), Some("text"));
+        }
         let attr =
             if let Role::Attribute(name) = part.role { format!(", attr: {name}") } else { String::new() };
         Some(Field {
@@ -222,6 +227,17 @@ pub(super) fn fields<'a>(
         })
     };
     parts.iter().filter(|part| !is_cut_title(part)).filter_map(field).collect()
+}
+
+/// Whether it is a table's column of a few icons, such as a tick and a cross. The text of their cells says what they mean.
+fn is_sign(part: &Part<'_>) -> bool {
+    const MAX_ICONS: usize = 4;
+    let icons: HashSet<&str> = part.texts().collect();
+    part.role == Role::Image
+        && part.steps.len() > 2
+        && part.steps[1].starts_with("td")
+        && icons.len() <= MAX_ICONS.min(part.texts().count() / 2)
+        && part.values.iter().flatten().all(|(icon, _)| content::is_sign(*icon))
 }
 
 fn header_of(row: Element<'_>) -> Option<Element<'_>> {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dolomedes_page::document::Page;
+use dolomedes_page::document::{Format, Page};
 use dolomedes_rules::{RuleSet, extract};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -137,6 +137,10 @@ fn complete(rule: &mut Rule, pages: &[Page<'_>], has_examples: bool) {
     }
     if rule.is_listing {
         use_own_link(rule, page, has_examples);
+        // The front page shows a few of a category's entries in the same blocks, which would pass for all of them.
+        if rule.when.is_none() && page.url.path() != "/" && page.format() == Format::Html {
+            rule.when = Some(format!("page_url != \"{}/\"", page.url.origin().ascii_serialization()));
+        }
     } else {
         if rule.each.is_none() {
             tell_pages_apart(rule, page, others);

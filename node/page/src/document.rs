@@ -29,6 +29,7 @@ use super::{
     json::{self, Embedded, Json, Projection},
     shown::{Heading, Shown},
     typed::Extract,
+    weigh::Study,
     xpath,
 };
 use crate::{file_kind::FileKind, problem::Problem, select::Headers};
@@ -199,6 +200,7 @@ pub struct Document<'a> {
     notes: RefCell<Vec<(Problem, String)>>,
     /// The day of the round.
     pub today: Option<NaiveDate>,
+    pub study: Option<&'a Study>,
     /// See [`html::Parsed::forms`].
     forms: OnceCell<Vec<html::FormRange>>,
     graph: OnceCell<Graph<'a>>,
@@ -239,6 +241,7 @@ impl<'a> Document<'a> {
             trees: RefCell::default(),
             notes: RefCell::default(),
             today: None,
+            study: None,
             forms: OnceCell::new(),
             graph: OnceCell::new(),
             address: OnceCell::new(),

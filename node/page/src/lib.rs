@@ -24,4 +24,5 @@ pub mod size;
 pub mod spelling;
 pub mod typed;
 pub mod values;
+pub mod weigh;
 pub mod xpath;

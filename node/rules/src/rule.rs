@@ -97,6 +97,11 @@ impl RuleSet {
         self.follow_only
     }
 
+    /// Whether typed products are all that it reads.
+    pub fn reads_only_products(&self) -> bool {
+        self.rules.iter().all(|rule| rule.extract.is_some_and(|extract| extract.noun() == "product"))
+    }
+
     /// Whether `exclude` keeps the crawl from following a link.
     pub fn excludes(&self, link: &str) -> bool {
         !self.excluded.urls.is_empty()

@@ -74,15 +74,12 @@ impl Server {
     }
 
     async fn answer(&self, line: &[u8]) -> Vec<Value> {
-        let error = |id: &Value, code: i32, text: String| json!({"jsonrpc": "2.0", "id": id, "error": {"code": code, "message": text}});
         let message: Value = match serde_json::from_slice(line) {
             Ok(message) => message,
             Err(cause) => {
-                return vec![error(
-                    &Value::Null,
-                    -32700,
-                    format!("a message is one line of JSON, of up to 2 MiB: {cause}"),
-                )];
+                // Unlike JSON-RPC, MCP leaves out an id that it cannot know.
+                let text = format!("a message is one line of JSON, of up to 2 MiB: {cause}");
+                return vec![json!({"jsonrpc": "2.0", "error": {"code": -32700, "message": text}})];
             }
         };
         let relayed = async {
@@ -98,7 +95,10 @@ impl Server {
                 replies
             }
             Err(cause) => {
-                message.get("id").map(|id| error(id, -32603, format!("{cause:#}"))).into_iter().collect()
+                let error = json!({"code": -32603, "message": format!("{cause:#}")});
+                Vec::from_iter(
+                    message.get("id").map(|id| json!({"jsonrpc": "2.0", "id": id, "error": error})),
+                )
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Builds the OTLP exporters. The SDK drives each from its own thread, behind a bounded queue that drops when full.
 
-use std::{io, sync::LazyLock};
+use std::{io, sync::LazyLock, time::Duration};
 
 use anyhow::anyhow;
 use opentelemetry_otlp::{
@@ -24,11 +24,11 @@ pub(super) struct Exporters {
 /// The constructor of an exporter. A macro, because the three builders share no trait.
 macro_rules! constructor {
     ($exporter:ty) => {
-        |transport| {
+        |transport, timeout| {
             let builder = <$exporter>::builder();
-            if let Transport::Http { .. } | Transport::Https = transport {
-                let mut builder = builder.with_http().with_protocol(Protocol::HttpBinary);
-                if let Transport::Http { timeout } = transport {
+            if let Transport::Http | Transport::Https = transport {
+                let mut builder = builder.with_http().with_protocol(Protocol::HttpBinary).with_timeout(timeout);
+                if transport == Transport::Http {
                     // The default client loads the system's roots, which takes time and fails if there are none.
                     let client = reqwest::blocking::Client::builder().tls_certs_only([]).timeout(timeout);
                     builder = builder.with_http_client(client.build()?);
@@ -36,7 +36,7 @@ macro_rules! constructor {
                 return Ok(builder.build()?);
             }
             let _runtime = enter_grpc_runtime()?;
-            let mut builder = builder.with_tonic();
+            let mut builder = builder.with_tonic().with_timeout(timeout);
             if transport == Transport::GrpcTls {
                 // The exporter's default trusts no root at all.
                 builder = builder.with_tls_config(ClientTlsConfig::new().with_native_roots());
@@ -60,14 +60,14 @@ impl Exporters {
 
 fn build<E>(
     signal: &str,
-    construct: fn(Transport) -> anyhow::Result<E>,
+    construct: fn(Transport, Duration) -> anyhow::Result<E>,
     problems: &mut Vec<String>,
 ) -> Option<E> {
     let transport = settings::transport(&settings::from_env, signal).transpose()?;
     // reqwest panics without a default provider. This fails only if there is one already.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     transport
-        .and_then(construct)
+        .and_then(|transport| construct(transport, settings::timeout(&settings::from_env, signal)))
         .inspect_err(|error| problems.push(format!("{} are not exported: {error}", signal.to_lowercase())))
         .ok()
 }

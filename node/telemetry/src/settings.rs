@@ -11,7 +11,7 @@ type Env<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
-    Http { timeout: Duration },
+    Http,
     Https,
     Grpc,
     GrpcTls,
@@ -30,13 +30,26 @@ fn is_true(value: &str) -> bool {
     value.eq_ignore_ascii_case("true")
 }
 
+/// The name and value of a signal's own variable, or else of the common one.
+fn setting(env: Env<'_>, signal: &str, suffix: &str) -> Option<(String, String)> {
+    [format!("OTEL_EXPORTER_OTLP_{signal}_{suffix}"), format!("OTEL_EXPORTER_OTLP_{suffix}")]
+        .into_iter()
+        .find_map(|name| env(&name).map(|value| (name, value.to_ascii_lowercase())))
+}
+
+/// By the specification, 0 means no limit. The exporters would give up at once.
+pub(super) fn timeout(env: Env<'_>, signal: &str) -> Duration {
+    const UNLIMITED: Duration = Duration::from_hours(24);
+    match setting(env, signal, "TIMEOUT").and_then(|(_, value)| value.parse().ok()) {
+        Some(0) => UNLIMITED,
+        Some(millis) => Duration::from_millis(millis),
+        None => DEFAULT_TIMEOUT,
+    }
+}
+
 /// How to export `signal` (`TRACES`, `METRICS` or `LOGS`), if at all.
 pub(super) fn transport(env: Env<'_>, signal: &str) -> anyhow::Result<Option<Transport>> {
-    let setting = |suffix: &str| {
-        [format!("OTEL_EXPORTER_OTLP_{signal}_{suffix}"), format!("OTEL_EXPORTER_OTLP_{suffix}")]
-            .into_iter()
-            .find_map(|name| env(&name).map(|value| (name, value.to_ascii_lowercase())))
-    };
+    let setting = |suffix| setting(env, signal, suffix);
     let endpoint = setting("ENDPOINT");
     match env(&format!("OTEL_{signal}_EXPORTER")).map(|value| value.to_ascii_lowercase()).as_deref() {
         None if endpoint.is_some() => {}
@@ -71,10 +84,7 @@ pub(super) fn transport(env: Env<'_>, signal: &str) -> anyhow::Result<Option<Tra
         tls = url.scheme() == "https";
     }
     Ok(Some(match (grpc, tls) {
-        (false, false) => {
-            let millis = setting("TIMEOUT").and_then(|(_, value)| value.parse().ok());
-            Transport::Http { timeout: millis.map_or(DEFAULT_TIMEOUT, Duration::from_millis) }
-        }
+        (false, false) => Transport::Http,
         (false, true) => Transport::Https,
         (true, false) => Transport::Grpc,
         (true, true) => Transport::GrpcTls,
@@ -112,16 +122,20 @@ mod tests {
             ("PROTOCOL=grpc TRACES_SAMPLER=always_on", None),
             ("LOGS_ENDPOINT=http://c.test", None),
             ("ENDPOINT=http://c.test TRACES_EXPORTER=none", None),
-            (
-                "TRACES_EXPORTER=console,OTLP TIMEOUT=3000",
-                Some(Transport::Http { timeout: Duration::from_secs(3) }),
-            ),
+            ("TRACES_EXPORTER=console,OTLP", Some(Transport::Http)),
             ("ENDPOINT=https://c.test", Some(Transport::Https)),
             ("ENDPOINT=http://c.test PROTOCOL=http/json TRACES_PROTOCOL=grpc", Some(Transport::Grpc)),
             ("ENDPOINT=c.test:4317 PROTOCOL=grpc", Some(Transport::GrpcTls)),
             ("ENDPOINT=c.test:4317 PROTOCOL=grpc INSECURE=true", Some(Transport::Grpc)),
         ] {
             assert_eq!(traces(variables).unwrap(), expected, "{variables}");
+        }
+    }
+
+    #[test]
+    fn a_timeout_of_zero_is_no_limit() {
+        for (value, seconds) in [("3000", 3), ("soon", 10), ("0", 86_400)] {
+            assert_eq!(timeout(&|_| Some(value.to_owned()), "TRACES").as_secs(), seconds);
         }
     }
 

@@ -73,6 +73,18 @@ impl RefererPolicy {
     }
 }
 
+/// Sends what a browser would, unless the request has a `Referer` already.
+pub(super) struct UsualReferer;
+
+impl Middleware for UsualReferer {
+    fn handle<'a>(&'a self, call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
+        if call.request.headers.contains_key(header::REFERER) {
+            return next.run(call);
+        }
+        RefererPolicy::StrictOriginWhenCrossOrigin.handle(call, next)
+    }
+}
+
 impl Middleware for RefererPolicy {
     fn handle<'a>(&'a self, mut call: Call<'a>, next: Next<'a>) -> BoxFuture<'a, Reply> {
         match call.referrer.and_then(|from| self.value(&Url::parse_as_written(from).ok()?, &call.request.url))

@@ -287,6 +287,11 @@ impl Chain {
         self.push_for(&[], middleware);
     }
 
+    /// Sends the `Referer` that a browser would. Any other step can replace it.
+    pub fn send_usual_referer(&mut self) {
+        self.steps.insert(0, Step { hosts: Vec::new(), middleware: Arc::new(headers::UsualReferer) });
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }

@@ -49,8 +49,10 @@ pub enum LinkKind {
     Frame,
     /// `link rel=canonical`: the page's preferred URL
     Canonical,
-    /// `link rel=alternate`: translations, feeds
+    /// `link rel=alternate`: translations
     Alternate,
+    /// The same with a `type` other than HTML: feeds, and forms of the page for programs
+    Data,
     /// `link rel=next`
     Next,
     /// `link rel=prev`
@@ -333,7 +335,10 @@ impl<'a> Scanner<'a, '_> {
 
     fn link(&mut self) {
         let Some(rel) = self.value_of(b"rel") else { return };
-        let Some(kind) = link_kind(&rel) else { return };
+        let Some(mut kind) = link_kind(&rel) else { return };
+        if kind == LinkKind::Alternate && self.value_of(b"type").is_some_and(|it| is_data_type(&it)) {
+            kind = LinkKind::Data;
+        }
         if kind.is_asset() && !self.options.assets {
             return;
         }
@@ -398,6 +403,11 @@ impl<'a> Scanner<'a, '_> {
         self.page.capped.title |= head.len() < raw.len();
         self.page.title = Some(title).filter(|title| !title.is_empty());
     }
+}
+
+/// Whether the `type` of a link is that of XML or JSON.
+pub fn is_data_type(media_type: &str) -> bool {
+    (media_type.contains("xml") || media_type.contains("json")) && !media_type.contains("html")
 }
 
 /// Classifies a `link` element. `stylesheet` takes precedence over `alternate`, since together they mean an alternative

@@ -156,7 +156,7 @@ pub fn resolve(page: &PageScan<'_>, document: &Url, encoding: &'static Encoding)
 }
 
 fn merge(entry: &mut Entry, kind: LinkKind, rel: Rel) {
-    if entry.kind.is_asset() && !kind.is_asset() {
+    if (entry.kind.is_asset() || entry.kind == LinkKind::Data) && !kind.is_asset() {
         entry.kind = kind;
     }
     entry.rel = Rel {

@@ -83,6 +83,12 @@ pub(super) fn is_wrapper(node: Ref<'_>) -> bool {
     node.children().take(2).any(|child| tag(child.value()) == "math")
 }
 
+/// Whether it shows a typeset formula that has no MathML beside it.
+pub(super) fn is_only_form(node: Ref<'_>) -> bool {
+    let class = node.parent().and_then(|it| attribute(it.value(), "class")).unwrap_or_default();
+    !node.has_siblings() && ["katex", "MathJax"].iter().any(|name| class.contains(name))
+}
+
 /// Whether it only shows a formula that stands beside it as MathML or as source.
 pub(super) fn is_picture(node: Ref<'_>) -> bool {
     let mut following = node.next_siblings().filter(|it| it.value().is_element());

@@ -9,6 +9,7 @@ mod markdown;
 mod marks;
 mod markup;
 mod reveal;
+pub(crate) mod styles;
 pub mod tables;
 mod text;
 mod view;
@@ -197,6 +198,11 @@ fn sample_of(views: &[View<'_>]) -> String {
         sample.push('\n');
     }
     sample
+}
+
+/// Whether an icon in a table's cell is rendered as text.
+pub fn is_sign(icon: Ref<'_>) -> bool {
+    marks::of(icon).is_some()
 }
 
 /// The tag name of an element; empty for other nodes.

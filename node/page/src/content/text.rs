@@ -15,6 +15,26 @@ pub(crate) enum Gap {
 }
 
 impl Gap {
+    /// The same as [`Self::around`], and a space between a label and its figure, which a style sheet sets apart.
+    pub(super) fn at(node: Ref<'_>) -> Self {
+        let text = |span: Ref<'_>| Some(span.first_child()?.value().as_text()?.to_owned());
+        let is_pair = |label: &Ref<'_>| {
+            [*label, node].iter().all(|it| tag(it.value()) == "span")
+                && label.prev_sibling().is_none()
+                && node
+                    .next_sibling()
+                    .is_none_or(|it| it.value().as_text().is_some_and(|it| it.trim().is_empty()))
+                && text(node).is_some_and(|it| it.starts_with(|c: char| c.is_ascii_digit()))
+                && text(*label).is_some_and(|it| it.len() > 3 && it.ends_with(char::is_alphabetic))
+                && !node.ancestors().any(|it| matches!(tag(it.value()), "pre" | "code"))
+        };
+        if node.prev_sibling().as_ref().is_some_and(is_pair) {
+            Self::Space
+        } else {
+            Self::around(tag(node.value()))
+        }
+    }
+
     pub(crate) fn around(tag: &str) -> Self {
         match tag {
             "button" => Self::Space,
@@ -49,7 +69,7 @@ pub(super) fn render_start(view: &View<'_>, bytes: usize) -> String {
             continue;
         }
         let name = tag(node.value());
-        writer.separate(Gap::around(name));
+        writer.separate(Gap::at(node));
         // An empty cell keeps its place.
         if matches!((edge, name), (Edge::Open(_), "td" | "th"))
             && node.prev_siblings().any(|it| it.value().is_element())

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 pub use date::{Year, date_format};
 pub use locale::Locale;
-pub(super) use money::{Currency, amount, currency_code};
+pub(super) use money::{Currency, amount, currency_code, has_mils};
 pub use number::json_number;
 pub use replace::Replacement;
 

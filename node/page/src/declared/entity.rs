@@ -18,6 +18,8 @@ pub(crate) enum Source {
     Microdata,
     Rdfa,
     OpenGraph,
+    /// The data of an order form.
+    Form,
     /// Any other tag in the head.
     Meta,
     /// The text that a reader sees.
@@ -32,6 +34,7 @@ impl Source {
             Self::Microdata => "microdata",
             Self::Rdfa => "rdfa",
             Self::OpenGraph => "opengraph",
+            Self::Form => "form",
             Self::Meta => "meta",
             Self::Page => "page",
             Self::Url => "url",
@@ -112,10 +115,18 @@ impl<'g> Entity<'g> {
         self.values(name).find_map(Value::text)
     }
 
-    /// What it is called.
-    pub(crate) fn name(self) -> Option<String> {
+    /// What it is called, perhaps in several languages.
+    pub(crate) fn names(self) -> impl Iterator<Item = String> {
+        const MAX_NAMES: usize = 8;
         let order = if self.is("JobPosting") { ["title", "name"] } else { ["headline", "name"] };
-        order.into_iter().find_map(|name| self.text(name))
+        let mut lists = order
+            .into_iter()
+            .map(|name| Vec::from_iter(self.values(name).take(MAX_NAMES).filter_map(Value::text)));
+        lists.find(|names| !names.is_empty()).into_iter().flatten()
+    }
+
+    pub(crate) fn name(self) -> Option<String> {
+        self.names().next()
     }
 }
 

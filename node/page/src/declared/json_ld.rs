@@ -46,7 +46,12 @@ fn add_object<'a>(graph: &mut Graph<'a>, members: &'a Map<String, Value>, owner:
             "@context" => {}
             "@graph" => add_value(graph, value, None),
             "@id" => graph.records[index].id = value.as_str().filter(|id| !id.is_empty()),
-            // schema.org's context has an alias for the keyword.
+            // schema.org's context has aliases for two keywords. Shops also use this one for their row numbers.
+            "id" if !members.contains_key("@id")
+                && value.as_str().is_some_and(|id| id.contains(['#', '/', ':'])) =>
+            {
+                graph.records[index].id = value.as_str();
+            }
             "@type" | "type" => {
                 let names = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
                 graph.records[index].types.extend(names.iter().filter_map(Value::as_str).map(local_name));

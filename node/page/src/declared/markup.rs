@@ -17,6 +17,7 @@ const MAX_NAMES: usize = 8;
 pub(super) struct Head<'a> {
     pub scripts: Vec<Ref<'a>>,
     pub metas: Vec<Ref<'a>>,
+    pub forms: Vec<Ref<'a>>,
 }
 
 /// The attributes of one syntax.
@@ -58,6 +59,7 @@ impl<'a> Head<'a> {
         let value = |name| attribute(node.value(), name).unwrap_or_default().trim();
         match tag(node.value()) {
             "html" => graph.language = value("lang"),
+            "form" => self.forms.push(node),
             "meta" => self.metas.push(node),
             "script" if value("type").to_ascii_lowercase().starts_with("application/ld+json") => {
                 self.scripts.extend(node.has_children().then_some(node));
@@ -99,7 +101,10 @@ impl Scopes {
         }
         let names = |list: &'a str| list.split_ascii_whitespace().take(MAX_NAMES).map(local_name);
         let around = self.open.last().map(|(_, index)| *index);
-        let mut properties = names(marks.properties);
+        // In RDFa, the element around an entity may name the property.
+        let relation = || attribute(node.parent()?.value(), "rel").filter(|_| self.source == Source::Rdfa);
+        let own = Some(marks.properties).filter(|it| !it.is_empty());
+        let mut properties = names(own.or_else(relation).unwrap_or_default());
 
         let mut value = Stated::Element(node);
         // RDFa refers to another entity by `resource` alone.

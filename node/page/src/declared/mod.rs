@@ -3,14 +3,15 @@
 mod address;
 mod entity;
 mod json_ld;
+mod links;
 mod markup;
+mod order_form;
 mod subject;
 mod tags;
 
 use std::collections::BTreeMap;
 
 use dolomedes_document::url::AsWritten as _;
-use rustc_hash::FxHashMap;
 
 pub use self::subject::Subject;
 pub(crate) use self::{
@@ -85,7 +86,9 @@ impl<'a> Graph<'a> {
         let head = markup::read(&mut graph, document.arranged().tree.root());
         json_ld::read(&mut graph, document, &head.scripts);
         tags::read(&mut graph, &head.metas);
+        order_form::read(&mut graph, document, &head.forms);
         graph.resolve();
+        graph.add_inverses();
         graph.site_names = graph.names_of_site(document.page.url);
         graph
     }
@@ -119,35 +122,6 @@ impl<'a> Graph<'a> {
             self.records[owner].properties.push((property, Stated::Entity(index)));
         }
         index
-    }
-
-    /// Points each reference at the fullest record with its id. Records are not merged, because sites give one id to several things.
-    fn resolve(&mut self) {
-        let mut by_id: FxHashMap<&str, usize> = FxHashMap::default();
-        for (index, record) in self.records.iter().enumerate() {
-            let Some(id) = record.id.filter(|_| !record.properties.is_empty()) else { continue };
-            let fullest = by_id.entry(id).or_insert(index);
-            if self.records[*fullest].properties.len() < record.properties.len() {
-                *fullest = index;
-            }
-        }
-
-        let target =
-            |record: &Record<'_>| by_id.get(record.id.filter(|_| record.properties.is_empty())?).copied();
-        let targets: Vec<Option<usize>> = self.records.iter().map(target).collect();
-        for (name, value) in self.records.iter_mut().flat_map(|record| &mut record.properties) {
-            let target = match *value {
-                Stated::Entity(index) => targets[index],
-                // An id without a fragment is also the address of a page or an image.
-                Stated::Text(text) if *name != "url" && (text.contains('#') || text.starts_with("_:")) => {
-                    by_id.get(text).copied()
-                }
-                _ => None,
-            };
-            if let Some(target) = target {
-                *value = Stated::Entity(target);
-            }
-        }
     }
 
     fn names_of_site(&self, page: &url::Url) -> Vec<String> {

@@ -144,8 +144,15 @@ fn candidates<'g>(document: &'g Document<'_>, class: Class) -> Vec<Candidate<'g>
 
     let mut candidates = Vec::new();
     for entity in graph.entities().filter(|entity| class.has(*entity)) {
-        let name = Words::of(&entity.name().unwrap_or_default());
-        let mut likeness = names.iter().map(|own| own.likeness(&name)).fold(0.0, f32::max);
+        // In microdata, a further name is often that of a brand or a review, without a scope of its own.
+        let languages = if entity.source() == Source::JsonLd { usize::MAX } else { 1 };
+        let (mut name, mut likeness) = (Words::default(), 0.0);
+        for other in entity.names().take(languages).map(|it| Words::of(&it)) {
+            let alike = names.iter().map(|own| own.likeness(&other)).fold(0.0, f32::max);
+            if name.len() == 0 || alike > likeness {
+                (name, likeness) = (other, alike);
+            }
+        }
         if name.len() > 1 && names.first().is_some_and(|heading| name.are_in(heading)) {
             likeness = likeness.max(NAMED_ALIKE);
         }

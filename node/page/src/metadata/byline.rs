@@ -42,6 +42,8 @@ struct Found {
 enum Evidence {
     /// A class or tag, anywhere.
     Marked,
+    /// A link to a person's page, near the title.
+    Linked,
     /// Plain text just after the title.
     Near,
     MarkedAndNear,
@@ -63,7 +65,7 @@ impl Bylines {
                 Edge::Close(node) if tag(node.value()) == "h1" => bylines.since_title = Some(0),
                 Edge::Close(_) => {}
                 Edge::Open(node) => match node.value() {
-                    Node::Text(text) => bylines.read_text(text.trim()),
+                    Node::Text(text) => bylines.read_text(node, text.trim()),
                     Node::Element(element) => {
                         let is_hidden = matches!(
                             element.name(),
@@ -82,8 +84,18 @@ impl Bylines {
         bylines
     }
 
-    pub(super) fn author(&self) -> Option<String> {
-        strongest(&self.authors).map(|found| found.value.clone())
+    /// The names in each byline, joined by commas, with what speaks for it.
+    pub(super) fn authors(&self) -> impl Iterator<Item = (&str, &'static str)> {
+        self.authors.iter().map(|found| {
+            let origin = match found.evidence {
+                Evidence::Marked => "marked",
+                Evidence::Linked => "linked",
+                Evidence::Near => "near",
+                Evidence::MarkedAndNear => "marked and near",
+                Evidence::Stated => "stated",
+            };
+            (found.value.as_str(), origin)
+        })
     }
 
     /// `is_sure`: only one that the markup states, or that stands at the title.
@@ -105,13 +117,20 @@ impl Bylines {
         }
     }
 
-    fn read_text(&mut self, text: &str) {
+    fn read_text(&mut self, node: Ref<'_>, text: &str) {
         if self.is_near() && (1..=MAX_BYTES).contains(&text.len()) {
             // A sentence is about something else than the page.
             let is_sentence = text.ends_with('.') && text.split(' ').count() > 7 && without_by(text) == text;
             if let Some(value) = self.publication_in(text).filter(|_| !is_sentence) {
                 self.dates.push(Found { value, evidence: Evidence::Near });
             }
+            // The names may follow in elements of their own.
+            let is_label = text.len() <= 20 && without_by(&format!("{text} ")).is_empty();
+            let mut around = node.ancestors().take(3).filter(|_| is_label).filter_map(short_text);
+            let whole = around.find_map(|it| {
+                Some(it[it.find(text)?..].replace(" | ", " ")).filter(|it| it.len() > text.len() + 3)
+            });
+            let text = whole.as_deref().unwrap_or(text);
             let rest = without_by(text);
             if rest != text
                 && let Some(value) = names(rest).filter(|it| it.contains(' '))
@@ -164,6 +183,13 @@ impl Bylines {
                 }
                 self.authors.push(Found { value, evidence: self.evidence(is_stated_author) });
             }
+        }
+        if self.is_near()
+            && self.authors.len() < MAX_FOUND
+            && is_profile(value("href"))
+            && let Some(value) = short_text(node).and_then(|text| names(without_by(&text)))
+        {
+            self.authors.push(Found { value, evidence: Evidence::Linked });
         }
         let is_stated = property.contains("datePublished")
             || marks.published
@@ -229,6 +255,19 @@ fn follows_update_label(node: Ref<'_>) -> bool {
         marks.add(word);
     }
     marks.modified && !marks.published
+}
+
+fn is_profile(href: &str) -> bool {
+    const DIRECTORIES: [&str; 8] =
+        ["author", "autor", "auteur", "profil", "people", "staff", "contributor", "writer"];
+    let directories = href.trim_end_matches('/').rsplit('/').skip(1).take(2);
+    directories.into_iter().any(|name| DIRECTORIES.iter().any(|it| name.starts_with(it)))
+}
+
+fn is_role(node: Ref<'_>) -> bool {
+    let class = attribute(node.value(), "class").unwrap_or_default();
+    words(class)
+        .any(|word| ["role", "job", "position", "title"].iter().any(|it| word.eq_ignore_ascii_case(it)))
 }
 
 fn is_linked_home(title: Ref<'_>) -> bool {
@@ -305,6 +344,7 @@ fn short_text(node: Ref<'_>) -> Option<String> {
             _ if count > MAX_NODES || text.len() > 4 * MAX_BYTES => return None,
             Some(part) => text.push_str(part),
             None if matches!(tag(inner.value()), "br" | "div" | "p" | "li" | "time") => text.push_str(" | "),
+            None if inner != node && is_role(inner) => text.push_str(" | "),
             None if inner != node && follows_name(inner) => {
                 text.truncate(text.trim_end().len());
                 text.push_str(", ");
@@ -339,6 +379,12 @@ fn names(text: &str) -> Option<String> {
     const ROLES: &str =
         "reporter editor correspondent writer contributor columnist analyst director manager news";
     const MAX_WORDS: usize = 4;
+    // Initials in brackets may stand within a name.
+    let joined = text
+        .split_once(" (")
+        .filter(|(first, _)| !first.contains(' '))
+        .and_then(|(first, rest)| Some(format!("{first} {}", rest.split_once(") ")?.1)));
+    let text = joined.as_deref().unwrap_or(text);
     let text = text.split(['|', '·', '•', '–', '—', '(', '/', '@']).next()?;
     let mut names = vec![Vec::new()];
     for word in text.split_whitespace() {
@@ -359,6 +405,9 @@ fn names(text: &str) -> Option<String> {
     }
     let mut names = names.into_iter().filter(|name| !name.is_empty());
     let first = names.next().filter(|name| name.len() <= MAX_WORDS)?;
+    if ["Updated", "Published", "Posted", "Last", "Read", "View", "About"].contains(&first[0]) {
+        return None;
+    }
     // A single word is more often a label, unless it is all that there is.
     if first.len() == 1 && first[0] != text.trim() {
         return None;

@@ -1,16 +1,12 @@
-//! Who wrote a page and when: from its main entity, its tags, its byline and its URL, in that order.
+//! Who wrote a page and when. The dates come from its main entity, its tags, its byline and its URL, in that order.
 
 use std::cell::OnceCell;
 
-use super::byline::{Bylines, without_by};
+use super::byline::Bylines;
 use crate::convert;
-use crate::declared::{Class, Found, Source, Subject, Value};
+use crate::declared::{Class, Found, Source, Subject};
 use crate::document::Document;
-use crate::shown::letters;
 
-const MAX_AUTHORS: usize = 32;
-const AUTHOR_TAGS: [&str; 7] =
-    ["author", "article:author", "dc.creator", "citation_author", "parsely-author", "sailthru.author", "byl"];
 const PUBLISHED_TAGS: [&str; 17] = [
     "article:published_time",
     "datepublished",
@@ -56,42 +52,8 @@ impl<'d, 'a> Credits<'d, 'a> {
         self.bylines.get_or_init(|| Bylines::read(self.document.arranged(), locale()))
     }
 
-    /// The first stated authors, unless they are only the site or an account and the page names a person.
     pub(crate) fn authors(&self) -> Found<Vec<String>> {
-        let name = |text: &str| {
-            Some(without_by(text).to_owned()).filter(|it| !it.is_empty() && !it.starts_with("http"))
-        };
-        let declared =
-            |subject: &Subject<'_>| subject.list(&["author"], |value: Value<'_>| name(&value.name()?));
-        let tagged = super::tagged(self.document, &AUTHOR_TAGS)
-            .filter_map(|(text, source)| Some((vec![name(&text)?], source)));
-        let shown =
-            || Some((self.bylines().author()?.split(", ").map(str::to_owned).collect(), Source::Page));
-
-        let sites = Vec::from_iter(self.site_names().map(letters));
-        let is_person =
-            |name: &String| name.contains(' ') && !sites.iter().any(|site| site.contains(&letters(name)));
-        let mut first = None;
-        let stated = declared(self.subject)
-            .into_iter()
-            .chain(std::iter::once_with(|| declared(self.page())).flatten());
-        for (mut names, source) in stated.chain(tagged).chain(std::iter::once_with(shown).flatten()) {
-            names.truncate(MAX_AUTHORS);
-            names.dedup();
-            if names.len() > 1 || names.iter().any(is_person) {
-                return Some((names, source));
-            }
-            first.get_or_insert((names, source));
-        }
-        first
-    }
-
-    /// With the last part of the title, which usually names the site.
-    fn site_names(&self) -> impl Iterator<Item = &str> {
-        let graph = self.document.graph();
-        let last =
-            graph.title.as_deref().and_then(|title| title.rsplit_once(" | ").or(title.rsplit_once(" - ")));
-        graph.tags.get("og:site_name").map(String::as_str).into_iter().chain(last.map(|(_, last)| last))
+        super::authors::choose(self.document, [self.subject, self.page()], || self.bylines())
     }
 
     pub(crate) fn published(&self) -> Found<String> {

@@ -1,5 +1,6 @@
 //! What a page says about itself in its declared data and its byline, and the language of its text.
 
+mod authors;
 mod byline;
 mod credits;
 

@@ -6,7 +6,7 @@ use ego_tree::NodeId;
 use rustc_hash::FxHashSet;
 
 use super::{Shown, Span, Words, heading_level, letters, link_target, path_of};
-use crate::content::{Ref, tag};
+use crate::content::{Ref, styles, tag};
 use crate::declared::{Address, Graph};
 
 /// What stands between the parts of a title.
@@ -25,6 +25,8 @@ pub(crate) struct Heading<'a> {
     pub text: String,
     /// It and its ancestors.
     pub path: FxHashSet<NodeId>,
+    /// The blocks around other headings, which a style sheet hides.
+    pub waiting: Vec<NodeId>,
 }
 
 impl<'a> Heading<'a> {
@@ -36,15 +38,27 @@ impl<'a> Heading<'a> {
         // If the logo's name stands in front, what follows a bar is not the site's name.
         let whole =
             graph.whole_title().filter(|title| logo.iter().any(|name| title.starts_with(name.as_str())));
-        let titles: Vec<Words> =
-            graph.titles().chain(whole).map(|title| Words::of(without_site(title, &logo, false))).collect();
+        let names =
+            Vec::from_iter(graph.titles().chain(whole).map(|title| without_site(title, &logo, false)));
+        let titles: Vec<Words> = names.iter().map(|name| Words::of(name)).collect();
         let likeness = |span: &Span<'_>| {
             let words = Words::of(&shown.text[span.range.clone()]);
             titles.iter().map(|title| title.likeness(&words)).fold(0.0, f32::max)
         };
 
+        // Of a few, some may be those of messages that wait for their turn.
+        let firsts =
+            Vec::from_iter(shown.headings.iter().filter(|it| heading_level(it.node) == Some(1)).take(9));
+        let hidden_block =
+            |span: &&Span<'_>| Some(span.node.ancestors().take(2).find(|it| styles::hide(*it))?.id());
+        let mut waiting =
+            Vec::from_iter(firsts.iter().filter(|_| (2..9).contains(&firsts.len())).filter_map(hidden_block));
+        if waiting.len() == firsts.len() {
+            waiting.clear();
+        }
         let is_title = |span: &&Span<'_>| {
             heading_level(span.node) == Some(1)
+                && !span.node.ancestors().take(2).any(|it| waiting.contains(&it.id()))
                 && span.range.len() <= MAX_HEADING
                 && !is_logo(span.node)
                 && !span.node.ancestors().take(4).any(|it| {
@@ -70,12 +84,13 @@ impl<'a> Heading<'a> {
             let is_close = |(_, score): &(Span<'_>, f32)| *score >= MIN_FOR_LINE;
             best = likeliest(others, likeness)
                 .filter(is_close)
-                .or_else(|| likeliest(lines_like_title(shown, graph), likeness).filter(is_close))
+                .or_else(|| likeliest(lines_like(shown, &names), likeness).filter(is_close))
+                .or_else(|| like_part(shown, graph))
                 .or(best);
         }
 
         let (Span { node, range }, _) = best?;
-        Some(Self { node, text: shown.plain(range.clone()), range, path: path_of(node) })
+        Some(Self { node, text: shown.plain(range.clone()), range, path: path_of(node), waiting })
     }
 }
 
@@ -94,9 +109,29 @@ fn likeliest<'a>(
     best
 }
 
-/// The lines that are about as long as a title, outside links and navigation.
-fn lines_like_title<'a>(shown: &Shown<'a>, graph: &Graph<'_>) -> impl Iterator<Item = Span<'a>> {
-    let lengths: Vec<usize> = graph.titles().map(str::len).collect();
+/// The line that is like the only declared product's name, or like the first part of a title with several.
+fn like_part<'a>(shown: &Shown<'a>, graph: &Graph<'_>) -> Option<(Span<'a>, f32)> {
+    let mut products = graph.entities().filter(|it| it.is("Product") && it.owner().is_none());
+    let declared = products.next().and_then(|product| product.name());
+    let parts = graph.titles().filter_map(|title| {
+        SEPARATORS.iter().filter_map(|it| Some(title.split_once(it)?.0)).min_by_key(|it| it.len())
+    });
+    let names =
+        Vec::from_iter(declared.as_deref().into_iter().chain(parts.filter(|part| Words::of(part).len() > 2)));
+
+    let words = Vec::from_iter(names.iter().map(|name| Words::of(name)));
+    let likeness = |span: &Span<'_>| {
+        let own = Words::of(&shown.text[span.range.clone()]);
+        words.iter().map(|name| name.likeness(&own)).fold(0.0, f32::max)
+    };
+    let is_linked = |span: &Span<'_>| span.node.descendants().take(4).any(|it| link_target(it).is_some());
+    likeliest(lines_like(shown, &names).filter(|span| !is_linked(span)), likeness)
+        .filter(|(_, score)| *score >= MIN_FOR_LINE)
+}
+
+/// The lines that are about as long as one of these names, outside links and navigation.
+fn lines_like<'a>(shown: &Shown<'a>, names: &[&str]) -> impl Iterator<Item = Span<'a>> {
+    let lengths: Vec<usize> = names.iter().map(|name| name.len()).collect();
     shown.lines().filter_map(move |(start, line)| {
         if !lengths.iter().any(|length| length.abs_diff(line.len()) <= length / 3) {
             return None;

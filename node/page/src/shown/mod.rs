@@ -18,6 +18,7 @@ use crate::convert::JOINT;
 use crate::html::attribute;
 
 /// The visible text below one node.
+#[derive(Default)]
 pub(crate) struct Shown<'a> {
     /// One line per block, and a tab around each cell and each struck-out part. [`JOINT`] is between digits of different nodes.
     pub text: String,
@@ -26,6 +27,8 @@ pub(crate) struct Shown<'a> {
     /// Those with text, in the order of their ends.
     pub headings: Vec<Span<'a>>,
     pub links: Vec<Span<'a>>,
+    /// Buttons, inputs and forms, each with the offset at which it begins.
+    pub controls: Vec<(usize, Ref<'a>)>,
     /// The nodes that were visited.
     pub steps: usize,
 }
@@ -39,8 +42,7 @@ pub(crate) struct Span<'a> {
 
 impl<'a> Shown<'a> {
     pub(crate) fn of(root: Ref<'a>) -> Self {
-        let mut shown =
-            Self { text: String::new(), runs: Vec::new(), headings: Vec::new(), links: Vec::new(), steps: 0 };
+        let mut shown = Self::default();
         let mut gap = Gap::None;
         let mut hidden = None;
         // For each open heading and link, the number of runs before it.
@@ -60,6 +62,9 @@ impl<'a> Shown<'a> {
                 (Edge::Open(_), _) if node != root && (is_hidden(node) || is_control(name)) => {
                     hidden = Some(node.id());
                     continue;
+                }
+                (Edge::Open(_), _) if matches!(name, "button" | "input" | "form") => {
+                    shown.controls.push((shown.text.len(), node));
                 }
                 (Edge::Open(_), _) if has_span => open.push(shown.runs.len()),
                 (Edge::Close(_), _) if has_span => shown.end_span(node, open.pop().unwrap_or_default()),

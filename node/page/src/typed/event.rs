@@ -50,9 +50,11 @@ fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
     item.set("dates", (dates.len() > 1).then_some((dates, first.source())));
 
     item.set("event_status", subject.find(&["eventStatus"], Value::term));
+    let is_online = |value: Value<'_>| value.entity().is_some_and(|it| it.is("VirtualLocation"));
+    let hall = subject.find(&["location"], |value| super::place(value).filter(|_| !is_online(value)));
     item.set(
         "location",
-        subject.find(&["location"], |value| super::place(value).or_else(|| value.reference())),
+        hall.or_else(|| subject.find(&["location"], |it| super::place(it).or_else(|| it.reference()))),
     );
     item.set("organizer", subject.find(&["organizer"], Value::name));
     item.set("performers", subject.list(&["performer", "performers"], Value::name));

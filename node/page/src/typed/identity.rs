@@ -52,8 +52,14 @@ fn is_own(url: &Url, page: &Url, name: &str, sku: Option<&str>) -> bool {
         return true;
     }
 
-    // Otherwise it may only leave out directories or parameters.
-    let keeps_query = url.query_pairs().all(|pair| page.query_pairs().any(|own| own == pair));
+    // Otherwise it may only leave out directories or parameters, or add some, such as a language, beside the item's number.
+    let is_shared = |pair: &_| page.query_pairs().any(|own| own == *pair);
+    let is_added = |name: &str| page.query_pairs().all(|(own, _)| own != name);
+    let has_digit = |value: &str| value.contains(|c: char| c.is_ascii_digit());
+    let shares_number = url.query_pairs().any(|pair| has_digit(&pair.1) && is_shared(&pair));
+    let keeps_query = url
+        .query_pairs()
+        .all(|pair| is_shared(&pair) || shares_number && is_added(&pair.0) && !has_digit(&pair.1));
     let is_telling =
         is_specific(&last) || url.query().is_some_and(|query| query.contains(|c: char| c.is_ascii_digit()));
     let is_same = url.query() == page.query() && url.path() == page.path();

@@ -111,7 +111,27 @@ struct Item {
     sources: Map<String, Value>,
 }
 
+/// Why a value is null although the page has something to say about it.
+#[derive(Clone, Copy)]
+enum Doubt {
+    /// Several values have about the same claim.
+    Ambiguous,
+    /// The markup and the visible page disagree.
+    Contradicted,
+    /// Only a script would load it.
+    NeedsScript,
+}
+
 impl Item {
+    fn doubt(&mut self, name: &str, doubt: Doubt) {
+        let reason = match doubt {
+            Doubt::Ambiguous => "ambiguous",
+            Doubt::Contradicted => "contradicted",
+            Doubt::NeedsScript => "needs-script",
+        };
+        self.sources.insert(name.to_owned(), reason.into());
+    }
+
     fn set(&mut self, name: &str, found: Found<impl Into<Value>>) {
         if let Some((value, source)) = found {
             self.values.insert(name.to_owned(), value.into());

@@ -62,37 +62,43 @@ impl<'g> Offer<'g> {
     }
 
     fn read(entity: Entity<'g>) -> Self {
+        /// The price before a reduction, by the strongest of these types.
+        const FORMER: [&str; 5] = ["StrikethroughPrice", "RegularPrice", "ListPrice", "MSRP", "SRP"];
+        let currency = |entity: Entity<'_>| convert::currency_code(&entity.text("priceCurrency")?);
         let price = |entity: Entity<'_>| {
+            let currency = currency(entity);
             ["salePrice", "price", "lowPrice", "minPrice"]
                 .into_iter()
-                .find_map(|name| entity.values(name).find_map(amount))
-        };
-        let currency = |entity: Entity<'_>| convert::currency_code(&entity.text("priceCurrency")?);
-        let mut offer = Self {
-            entity,
-            source: entity.source(),
-            price: price(entity),
-            regular_price: None,
-            currency: currency(entity),
-            availability: entity.values("availability").find_map(|value| availability(&value.term()?)),
+                .find_map(|name| entity.values(name).find_map(|value| amount_of(value, currency.as_deref())))
         };
 
+        let mut specified = Vec::new();
         for specification in entity.entities("priceSpecification").take(16) {
-            let kind = specification.values("priceType").find_map(Value::term).unwrap_or_default();
-            let is_conditional = ["validForMemberTier", "billingDuration"]
-                .iter()
-                .any(|it| specification.values(it).next().is_some());
-            let is_delivery = specification.is("DeliveryChargeSpecification");
-            match kind.as_str() {
-                _ if is_conditional || is_delivery => continue,
-                "StrikethroughPrice" | "ListPrice" | "MSRP" | "SRP" => {
-                    offer.regular_price = price(specification)
-                }
-                _ => offer.price = offer.price.or_else(|| price(specification)),
+            let has = |name: &&str| specification.values(name).next().is_some();
+            let is_conditional =
+                ["validForMemberTier", "billingDuration", "priceComponentType"].iter().any(has);
+            let is_fee = specification.types().any(|name| name.ends_with("ChargeSpecification"));
+            if !is_conditional && !is_fee {
+                let kind = specification.values("priceType").find_map(Value::term).unwrap_or_default();
+                specified.push((kind, specification));
             }
-            offer.currency = offer.currency.take().or_else(|| currency(specification));
         }
-        offer
+        let of_kind =
+            |wanted: &str| specified.iter().filter(|(kind, _)| kind == wanted).find_map(|(_, it)| price(*it));
+        let is_current = |kind: &str| !FORMER.contains(&kind) && !kind.ends_with("Price");
+        let current = || specified.iter().filter(|(kind, _)| is_current(kind)).find_map(|(_, it)| price(*it));
+
+        Self {
+            entity,
+            source: entity.source(),
+            price: price(entity)
+                .or_else(|| of_kind("SalePrice"))
+                .or_else(current)
+                .or_else(|| of_kind("RegularPrice")),
+            regular_price: FORMER.into_iter().find_map(of_kind),
+            currency: currency(entity).or_else(|| specified.iter().find_map(|(_, it)| currency(*it))),
+            availability: entity.values("availability").find_map(|value| availability(&value.term()?)),
+        }
     }
 
     fn or(self, outer: &Self) -> Self {
@@ -111,17 +117,22 @@ impl<'g> Offer<'g> {
 
 /// A declared amount of money.
 pub(super) fn amount(value: Value<'_>) -> Option<f64> {
+    amount_of(value, None)
+}
+
+fn amount_of(value: Value<'_>, currency: Option<&str>) -> Option<f64> {
     // The text of an element is written for readers, and may hold its cents in another element.
     if let Some(element) = value.shown_element() {
-        return super::product::amount_in(element);
+        return super::product::amount_in(element, currency);
     }
     let text = value.text()?;
     let plain =
         text.parse::<f64>().ok().filter(|_| text.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit()));
-    plain.or_else(|| convert::amount(&text, false)).filter(|amount| amount.is_finite() && *amount >= 0.0)
+    let has_mils = currency.is_some_and(convert::has_mils);
+    plain.or_else(|| convert::amount(&text, has_mils)).filter(|amount| amount.is_finite() && *amount >= 0.0)
 }
 
-pub(super) fn availability(term: &str) -> Option<&'static str> {
+fn availability(term: &str) -> Option<&'static str> {
     let term = letters(term);
     let is_meant = |(name, others): &&(&str, &[&str])| {
         name.eq_ignore_ascii_case(&term) || others.contains(&term.as_str())

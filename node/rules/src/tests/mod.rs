@@ -8,6 +8,7 @@ mod limits;
 mod locales;
 mod metadata;
 mod requests;
+mod shops;
 mod templates;
 mod typed;
 mod types;

@@ -2,9 +2,9 @@
 
 use super::*;
 
-const URL: &str = "https://shop.example/p/well-pump";
+pub(super) const URL: &str = "https://shop.example/p/well-pump";
 
-fn read(rule: &str, url: &str, page: &str) -> Extraction {
+pub(super) fn read(rule: &str, url: &str, page: &str) -> Extraction {
     let rules = RuleSet::parse(&format!("rules: [{{name: r, {rule}}}]")).unwrap();
     let (url, content_type) = (url.parse().unwrap(), ContentType::parse("text/html; charset=utf-8"));
     let page = Page { url: &url, content_type: content_type.as_ref(), body: page.as_bytes() };
@@ -16,7 +16,7 @@ fn read(rule: &str, url: &str, page: &str) -> Extraction {
 }
 
 /// The item, or null.
-fn item_at(kind: &str, url: &str, page: &str) -> Value {
+pub(super) fn item_at(kind: &str, url: &str, page: &str) -> Value {
     let extraction = read(&format!("extract: {kind}"), url, page);
     assert!(
         extraction.items.len() <= 1 && extraction.items.iter().all(|it| it.errors.is_empty()),
@@ -26,13 +26,13 @@ fn item_at(kind: &str, url: &str, page: &str) -> Value {
 }
 
 #[track_caller]
-fn assert_has(kind: &str, page: &str, expected: Value) {
+pub(super) fn assert_has(kind: &str, page: &str, expected: Value) {
     let item = item_at(kind, URL, page);
     let found = Value::from_iter(expected.as_object().unwrap().keys().map(|key| (key, item[key].clone())));
     assert_eq!(found, expected, "{page}\n{item}");
 }
 
-fn json_ld(value: Value) -> String {
+pub(super) fn json_ld(value: Value) -> String {
     format!("<script type=application/ld+json>{value}</script>")
 }
 
@@ -42,7 +42,7 @@ fn product(name: &str, price: impl Into<Value>) -> String {
     )
 }
 
-fn cards(declares: bool) -> String {
+pub(super) fn cards(declares: bool) -> String {
     let card = |n| {
         let declared = if declares { product(&format!("Well pump {n}"), 10 + n) } else { String::new() };
         format!(
@@ -52,7 +52,7 @@ fn cards(declares: bool) -> String {
     format!("<ul>{}</ul>", (1..5).map(card).collect::<String>())
 }
 
-fn prose(paragraphs: usize) -> String {
+pub(super) fn prose(paragraphs: usize) -> String {
     let paragraph = |n| {
         format!("<p>The pump moves water to tank {n}, and stops when the float reaches the mark there.</p>")
     };

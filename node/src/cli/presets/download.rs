@@ -100,6 +100,8 @@ pub(in crate::cli) fn run(
     let mut config = super::site_crawl(options, &Folder::state_of(&root, form))?;
     config.run.reach.preset = preset;
     config.is_in_copy = true;
+    // Many sites give their pictures and files only to requests from their own pages.
+    config.network.middleware.send_usual_referer();
     let (rules, is_json) = (super::canonical_rules(&config), config.output.json);
     let excluded = UrlPatterns::new(&config.job.exclude)?;
     let mut folder = Folder::open(&root, form)

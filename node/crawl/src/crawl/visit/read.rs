@@ -206,6 +206,8 @@ impl Stages {
             requested: rendered.map_or(&[], |it| &it.assets),
             is_reserved: false,
             is_stub,
+            is_product: !output.found.extraction.items.is_empty()
+                && rules.is_some_and(|version| version.rules.reads_only_products()),
             lists_known: rules.is_some_and(RuleVersion::has_keys),
         };
         (page.outcome, page.links) = s5_extract::read_links(source, response, results, draft, &self.reporter);

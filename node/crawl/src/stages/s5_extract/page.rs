@@ -85,6 +85,8 @@ pub(crate) struct RuleResults<'a> {
     pub is_reserved: bool,
     /// The page has nothing but its refresh.
     pub is_stub: bool,
+    /// The page has given its product, and the rules read nothing else.
+    pub is_product: bool,
     /// Whether [`Links::known`] is wanted.
     pub lists_known: bool,
 }
@@ -207,6 +209,12 @@ pub(crate) fn parse_response(
 /// See [`trap::is_secondary`].
 pub(crate) fn is_secondary(url: &Url, record: &PageRecord) -> bool {
     trap::is_secondary(url, record.robots.noindex, record.canonical.as_deref())
+}
+
+fn is_picture(link: &str) -> bool {
+    let extension =
+        link.rsplit_once('.').filter(|_| !link.contains('?')).map_or("", |(_, extension)| extension);
+    ["jpg", "jpeg", "png", "gif", "webp", "avif"].iter().any(|it| it.eq_ignore_ascii_case(extension))
 }
 
 fn header_text<'a>(headers: &'a HeaderMap, name: &header::HeaderName) -> Option<&'a str> {
@@ -332,6 +340,9 @@ impl LinkCollector<'_> {
 
         let mut session_ids = HashMap::<String, HashSet<&str>>::new();
         for link in links.iter().filter(|link| !link.kind.is_asset()) {
+            if !self.wants_other_forms() && (link.kind == LinkKind::Data || is_picture(link.url)) {
+                continue;
+            }
             if withheld.is_none()
                 && self.rules.canonical.strip_session_ids
                 && let Some(id) = doubtful_session_id(link.url)
@@ -366,6 +377,11 @@ impl LinkCollector<'_> {
         let meta =
             || page.refresh.as_ref().and_then(|refresh| Some((refresh.delay, absolute(&refresh.href)?)));
         self.refresh(self.follow.navigation.map(|target| (0, target.clone())).or_else(meta), headers);
+    }
+
+    /// A product's enlarged pictures, its feed and its JSON would cost the shop several requests, and give no row.
+    fn wants_other_forms(&self) -> bool {
+        !self.follow.is_product || self.rules.assets
     }
 
     /// Takes the links to routes. The other links are resolved without their fragments.

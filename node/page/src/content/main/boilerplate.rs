@@ -7,7 +7,7 @@ use scraper::Node;
 
 use crate::content::view::Ref;
 use crate::content::{formula, reveal, tag};
-use crate::html::attribute;
+use crate::html::{attribute, reference};
 
 /// The classes of an `aside` that belongs to the text.
 const CALLOUTS: [&str; 9] =
@@ -38,6 +38,7 @@ pub(super) fn hint_of_markup(element: Ref<'_>) -> Hint {
         ("button" | "select" | "textarea" | "label" | "video" | "audio" | "object" | "canvas", _) => {
             Hint::Certain
         }
+        ("noscript", _) if has_only_picture(element) => Hint::None,
         ("figcaption", _) => Hint::Caption,
         ("footer", _) | (_, "contentinfo") => Hint::Footer,
         ("aside", _) if value("class").split([' ', '-', '_']).any(|word| CALLOUTS.contains(&word)) => {
@@ -51,7 +52,13 @@ pub(super) fn hint_of_markup(element: Ref<'_>) -> Hint {
             | "toolbar",
         ) => Hint::Likely,
         _ if is_floating(node) => Hint::Likely,
-        _ if is_invisible(node) && !reveal::is_panel(node) && !formula::is_wrapper(element) => Hint::Likely,
+        _ if is_invisible(node)
+            && !reveal::is_panel(node)
+            && !formula::is_wrapper(element)
+            && !formula::is_only_form(element) =>
+        {
+            Hint::Likely
+        }
         _ => Hint::None,
     }
 }
@@ -98,12 +105,30 @@ fn is_table_value(element: Ref<'_>) -> bool {
 
 /// Whether a label is an entry of a checklist. In a form, or with a value to send, it is that of a filter.
 fn is_ticked_off(label: Ref<'_>) -> bool {
-    let Some(item) = label.ancestors().take(2).find(|it| tag(it.value()) == "li") else { return false };
+    // A single box with its label opens a menu.
+    let is_repeated = |item: &Ref<'_>| {
+        let siblings = item.prev_siblings().take(2).chain(item.next_siblings().take(2));
+        siblings.into_iter().any(|it| it.children().take(4).any(|it| tag(it.value()) == "label"))
+    };
+    let in_list = label.ancestors().take(2).find(|it| tag(it.value()) == "li");
+    let Some(item) = in_list.or_else(|| label.parent().filter(is_repeated)) else { return false };
     let mut inputs = item.descendants().take(12).filter(|it| tag(it.value()) == "input");
     let is_plain = |input: Ref<'_>| {
         attribute(input.value(), "type") == Some("checkbox") && attribute(input.value(), "name").is_none()
     };
     inputs.next().is_some_and(is_plain) && !item.ancestors().take(8).any(|it| tag(it.value()) == "form")
+}
+
+/// Whether a `noscript` element has the picture of a placeholder beside it, which has no address itself.
+fn has_only_picture(noscript: Ref<'_>) -> bool {
+    let is_picture = |it: &Ref<'_>| tag(it.value()) == "img";
+    let siblings = noscript.prev_siblings().take(3).chain(noscript.next_siblings().take(3));
+    let placeholder = siblings.flat_map(|it| it.descendants().take(4)).find(is_picture);
+    let is_blank = |image: Ref<'_>| {
+        reference(|name| attribute(image.value(), name).map(Into::into))
+            .is_none_or(|it| it.is_empty() || it.starts_with("data:"))
+    };
+    noscript.descendants().take(8).any(|it| is_picture(&it)) && placeholder.is_some_and(is_blank)
 }
 
 /// Whether a class is a piece of style, such as `print:hidden` or `top-[--nav-height]`.

@@ -1,4 +1,5 @@
-//! The blocks that the main content must have: those that show a value of the page's main entity, and an article's lead.
+//! The blocks that the main content must have: those that show a value of the page's main entity, its facts, and an article's lead and
+//! footnotes.
 
 use ego_tree::NodeId;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -10,6 +11,7 @@ use crate::content::view::{Ref, View};
 use crate::content::{Gap, tag};
 use crate::declared::Subject;
 use crate::document::Document;
+use crate::html::attribute;
 use crate::shown::{Heading, heading_level, letters};
 use crate::typed::{KINDS, product};
 
@@ -44,10 +46,12 @@ pub(super) fn add<'a>(
     let is_kept = |node: Ref<'_>| views.iter().any(|view| view.includes(node));
     let mut values = Vec::new();
     let mut missing = Vec::new();
+    let mut has_facts = false;
     for kind in KINDS {
         let subject = Subject::of(document, kind.class);
         if !subject.entities.is_empty() {
             values.extend((kind.texts)(document, &subject));
+            has_facts |= subject.is_certain && matches!(kind.name, "job" | "event" | "recipe");
         }
         // The prices in a declared article are its own text.
         if kind.name == product::KIND.name && (!subject.entities.is_empty() || !declared.is_article) {
@@ -72,6 +76,12 @@ pub(super) fn add<'a>(
     }
     if let Some(heading) = document.heading().filter(|_| is_article) {
         missing.extend(lead(page, heading, is_kept));
+        missing.extend(footnotes(document, is_kept));
+    }
+    if let Some((heading, view)) = document.heading().zip(views.first()).filter(|_| has_facts) {
+        let around = view.root.ancestors().find(|it| heading.path.contains(&it.id()));
+        let around = around.and_then(|node| page.find(&|it| it.node == node)).filter(|it| it.tag() != "body");
+        around.into_iter().for_each(|element| collect_facts(element, &is_kept, &mut missing));
     }
 
     for block in missing {
@@ -208,6 +218,43 @@ fn lead<'a>(page: &Element<'a>, heading: &Heading<'_>, is_kept: impl Fn(Ref<'_>)
         open.extend(element.children.iter().rev());
     }
     None
+}
+
+/// The lists of notes to which the kept text refers by raised links.
+fn footnotes<'a>(document: &Document<'a>, is_kept: impl Fn(Ref<'_>) -> bool) -> Vec<Ref<'a>> {
+    let is_raised = |link: Ref<'_>| {
+        link.parent().into_iter().chain(link.first_child()).any(|it| tag(it.value()) == "sup")
+    };
+    let marks = document.shown().links.iter().filter(|link| is_raised(link.node)).take(MAX_VALUES);
+    let ids = marks
+        .filter(|link| is_kept(link.node))
+        .filter_map(|link| attribute(link.node.value(), "href")?.strip_prefix('#'));
+    let ids = FxHashSet::from_iter(ids);
+    if ids.is_empty() {
+        return Vec::new();
+    }
+
+    let nodes = document.arranged().tree.root().descendants();
+    let notes =
+        nodes.filter(|it| attribute(it.value(), "id").is_some_and(|id| ids.contains(id))).take(MAX_VALUES);
+    let notes = notes.filter(|it| matches!(tag(it.value()), "li" | "p" | "div") && !is_kept(*it));
+    let mut lists =
+        Vec::from_iter(notes.map(|note| note.parent().filter(|_| tag(note.value()) == "li").unwrap_or(note)));
+    lists.dedup();
+    lists
+}
+
+/// Finds the lists of labels and values that are not kept, such as a job's pay and place.
+fn collect_facts<'a>(element: &Element<'a>, is_kept: &impl Fn(Ref<'_>) -> bool, blocks: &mut Vec<Ref<'a>>) {
+    const MAX_FACTS: usize = 600;
+    for child in element.children.iter().filter(|it| it.hint < Hint::Footer && !it.has_linked_heading) {
+        let is_short = child.text.all <= MAX_FACTS && 2 * child.text.links < child.text.all;
+        if !matches!(child.tag(), "dl" | "table") {
+            collect_facts(child, is_kept, blocks);
+        } else if is_short && !is_kept(child.node) {
+            blocks.push(child.node);
+        }
+    }
 }
 
 /// Shows a block in the view that it lies in, or else as a view of its own.

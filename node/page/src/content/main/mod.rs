@@ -86,10 +86,10 @@ fn remove_before_heading(element: &Element<'_>, heading: &Heading<'_>, removed: 
             return remove_before_heading(child, heading, removed);
         }
         let is_menu = child.hint == Hint::Likely
-            && 2 * child.text.links > child.text.all
+            && (2 * child.text.links > child.text.all || child.tag() == "nav")
             && boilerplate::is_frame(child.node.value());
         let is_notice = child.hint == Hint::Secondary && child.text.all < MAX_NOTICE;
-        if is_menu || is_notice {
+        if is_menu || is_notice || heading.waiting.contains(&child.node.id()) {
             removed.insert(child.node.id());
         } else if !overview::is_post(child) {
             remove_before_heading(child, heading, removed);

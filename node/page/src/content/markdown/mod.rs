@@ -115,7 +115,7 @@ impl<'a> Converter<'a, '_> {
     }
 
     fn block(&mut self, node: Ref<'a>) {
-        let separator = match Gap::around(tag(node.value())) {
+        let separator = match Gap::at(node) {
             Gap::None => Break::None,
             Gap::Space => Break::Space,
             Gap::Cell | Gap::Line => Break::Paragraph,

@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use crate::convert::{self, Currency, JOINT};
+use crate::html::attribute;
+use crate::shown::Shown;
 
 /// Characters of a currency's symbol, and digits of an amount.
 const MAX_SYMBOL: usize = 5;
 const MAX_DIGITS: usize = 12;
-/// Currencies with three decimal places.
-const WITH_MILS: [&str; 7] = ["BHD", "IQD", "JOD", "KWD", "LYD", "OMR", "TND"];
 
 /// A number that may be money.
 pub(super) struct Amount {
@@ -20,8 +20,13 @@ pub(super) struct Amount {
     pub currency: Option<Currency>,
 }
 
-/// The numbers in a part of the text, in order.
-pub(super) fn in_text(text: &str, within: Range<usize>) -> impl Iterator<Item = Amount> {
+/// The numbers in a part of the text, in order. `declared` is the currency of those whose own symbol names none.
+pub(super) fn in_text(
+    shown: &Shown<'_>,
+    within: Range<usize>,
+    declared: Option<&str>,
+) -> impl Iterator<Item = Amount> {
+    let text = shown.text.as_str();
     let mut at = within.start;
     // The end of the last amount, whose symbol the next one must not take.
     let mut taken = within.start;
@@ -29,6 +34,10 @@ pub(super) fn in_text(text: &str, within: Range<usize>) -> impl Iterator<Item = 
         loop {
             let start = at + text.get(at..within.end)?.find(|c: char| c.is_ascii_digit())?;
             let (mut digits, mut end) = number_at(text, start);
+            if let Some(cents) = cents_apart(shown, &digits, start..end) {
+                digits = format!("{digits}{}{cents}", if digits.contains('.') { ',' } else { '.' });
+                end += 1 + cents.len();
+            }
             at = end;
 
             // In `Pump 2 €20`, the symbol belongs to the number that it touches.
@@ -54,10 +63,8 @@ pub(super) fn in_text(text: &str, within: Range<usize>) -> impl Iterator<Item = 
 
             let range = before.as_ref().map_or(start, |(symbol, _)| *symbol)..end;
             let currency = before.or(after).map(|(_, currency)| currency);
-            let has_mils = currency
-                .as_ref()
-                .and_then(|it| it.code.as_deref())
-                .is_some_and(|code| WITH_MILS.contains(&code));
+            let code = currency.as_ref().and_then(|it| it.code.as_deref()).or(declared);
+            let has_mils = code.is_some_and(convert::has_mils);
             if let Some(value) = convert::amount(&digits, has_mils) {
                 taken = end;
                 return Some(Amount { value, start, range, currency });
@@ -80,9 +87,14 @@ fn number_at(text: &str, start: usize) -> (String, usize) {
         let has_fraction = digits.rfind([',', '.']).is_some_and(|at| digits.len() - at <= 3);
         // The cents may be in an element of their own, with white space before or after their separator.
         let mut separator = separator;
-        if separator == ' ' && text[next..].starts_with([',', '.']) && cents_at(text, next + 1).is_some() {
+        let is_gap = matches!(separator, ' ' | '\n');
+        if is_gap && text[next..].starts_with([',', '.']) {
+            let cents = next + 1 + usize::from(text[next + 1..].starts_with([' ', '\n']));
+            if cents_at(text, cents).is_none() {
+                break;
+            }
             separator = char::from(text.as_bytes()[next]);
-            next += 1;
+            next = cents;
         } else if matches!(separator, ',' | '.')
             && text[next..].starts_with([' ', '\n'])
             && is_priced_cents(text, next + 1)
@@ -103,6 +115,26 @@ fn number_at(text: &str, start: usize) -> (String, usize) {
         end = next;
     }
     (digits, end)
+}
+
+/// Two digits in an element of their own after a whole amount, as in `€ 47 <sup>95</sup>`.
+fn cents_apart<'s>(shown: &'s Shown<'_>, digits: &str, whole: Range<usize>) -> Option<&'s str> {
+    let (text, at) = (shown.text.as_str(), whole.end + 1);
+    let has_fraction = digits.rfind([',', '.']).is_some_and(|it| digits.len() - it <= 3);
+    if has_fraction || !text[whole.end..].starts_with([' ', '\n']) || !is_priced_cents(text, at) {
+        return None;
+    }
+    let (first, second) = (shown.node_at(whole.start)?, shown.node_at(at)?);
+    let is_alone = second.value().as_text().is_some_and(|it| it.trim().chars().count() <= 4);
+    let are_close = second.ancestors().take(3).any(|it| first.ancestors().take(3).any(|other| other == it));
+    // On lines of their own, two numbers may be a price and a count.
+    let is_raised = || {
+        let element = second.parent().map(|it| it.value());
+        let class = element.and_then(|it| attribute(it, "class")).unwrap_or_default().to_ascii_lowercase();
+        ["cent", "decimal", "fraction"].iter().any(|word| class.contains(word))
+    };
+    let is_on_line = text[whole.end..].starts_with(' ');
+    (first != second && is_alone && are_close && (is_on_line || is_raised())).then(|| &text[at..at + 2])
 }
 
 fn count_digits(text: &str) -> usize {
@@ -136,7 +168,9 @@ fn symbol_before(text: &str, number: usize) -> Option<(usize, Currency)> {
     let mut longest = None;
     for (start, first) in starts {
         let rest = &before[..start];
-        let is_whole = !(first.is_alphabetic() && rest.ends_with(char::is_alphabetic));
+        // A label in another element may touch it, as in `priceRs.99`.
+        let begins_word = first.is_uppercase() && rest.ends_with(char::is_lowercase);
+        let is_whole = begins_word || !(first.is_alphabetic() && rest.ends_with(char::is_alphabetic));
         if is_whole && (!is_on_other_line || rest.ends_with('\n')) {
             longest = Currency::parse(&before[start..]).map(|currency| (start, currency)).or(longest);
         }
@@ -151,6 +185,7 @@ fn symbol_after(text: &str, number: usize) -> Option<(usize, Currency)> {
         .iter()
         .find_map(|dash| text[number..].strip_prefix(dash))
         .unwrap_or(&text[number..]);
+    let dash = (after.len() < text.len() - number).then(|| (text.len() - after.len(), Currency::UNNAMED));
     let is_on_other_line = after.starts_with('\n');
     let after = after.trim_prefix([' ', '\n', '\t']);
     let ends =
@@ -167,5 +202,5 @@ fn symbol_after(text: &str, number: usize) -> Option<(usize, Currency)> {
             longest = Currency::parse(symbol).map(|currency| (text.len() - rest.len(), currency)).or(longest);
         }
     }
-    longest
+    longest.or(dash)
 }

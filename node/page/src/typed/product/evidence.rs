@@ -1,29 +1,30 @@
 //! Tells a product's own page from a category, a price list and an article that names a price.
 
-use super::place::Places;
-use super::price::Prices;
+use super::order::Orders;
+use super::place::class_words;
+use super::price::{Prices, label_words};
 use super::pricing::Pricing;
+use super::stock::Stock;
 use crate::content::{Ref, tag};
 use crate::declared::{Source, Subject};
 use crate::document::Document;
-use crate::html::attribute;
-use crate::shown::{Span, Words, link_target};
+use crate::shown::{Heading, Span, Words, link_target};
+use crate::weigh::Scale;
 
 /// Prices of other products from which a page without one of its own is a list.
 const MIN_CARDS: usize = 3;
-/// Bytes of text between a heading and a price that only the layout ties to it, and the same for the next line.
-const MAX_GAP: usize = 1_500;
-const NEXT_LINE: std::ops::RangeInclusive<usize> = 1..=4;
+/// The probability from which a page that declares no product is one.
+const LIKELY: f32 = 0.5;
 
 pub(super) struct Evidence<'e, 'a> {
     pub document: &'e Document<'a>,
     pub prices: &'e Prices,
     pub pricing: &'e Pricing<'e, 'e>,
+    pub orders: &'e Orders,
+    pub stock: Option<Stock>,
     /// Whether the page declares a SKU, and whether it shows a code under a label.
     pub has_code: bool,
     pub shows_code: bool,
-    /// Whether its heading is followed by a statement such as `Out of stock`.
-    pub shows_stock: bool,
 }
 
 impl Evidence<'_, '_> {
@@ -31,13 +32,12 @@ impl Evidence<'_, '_> {
         let Pricing { price, shown, variant, .. } = self.pricing;
         let offer = variant.and_then(|variant| variant.offer.as_ref());
         let is_range = offer.is_some_and(|offer| offer.entity.is("AggregateOffer"));
-        let is_list = shown.is_none() && self.prices.in_cards() >= MIN_CARDS;
         let is_shared = subject.entities.iter().any(|it| it.source() == Source::OpenGraph);
 
         if !subject.is_certain && !is_shared {
             return match variant {
                 Some(_) => shown.is_some() || self.document.heading().is_none(),
-                None => (self.shows_stock || self.looks_like_product()) && !self.is_view_of_product(),
+                None => self.looks_like_product() && !self.is_view_of_product(),
             };
         }
         if offer.is_some() && !is_range {
@@ -45,32 +45,81 @@ impl Evidence<'_, '_> {
         }
 
         // For search engines, categories and whole sites declare themselves as a product with a rating or a range of prices.
-        if is_list {
-            return self.has_code && !is_range;
+        if shown.is_none() && self.prices.in_cards() >= MIN_CARDS {
+            return self.has_code && !is_range || self.looks_like_product();
         }
         let is_confirmed = price.is_some() || self.has_code || self.shows_code;
-        is_confirmed || subject.is_certain && (is_shared || self.can_be_ordered())
+        is_confirmed
+            || subject.is_certain && (is_shared || self.can_be_ordered())
+            || self.looks_like_product()
     }
 
-    /// Without any declaration, it takes a price that clearly belongs to the heading, or one with a code or a way to order.
     fn looks_like_product(&self) -> bool {
-        let (Some(price), Some(heading)) = (self.pricing.shown, self.document.heading()) else {
+        let Some(heading) = self.document.heading() else { return false };
+        let likeliest = self.prices.likeliest();
+        if likeliest.is_none() && self.stock.is_none() && !self.shows_code && !self.can_be_ordered() {
             return false;
-        };
-        if price.amount.start.abs_diff(heading.range.end) > MAX_GAP {
-            return false;
-        }
-        let between = heading.range.end..price.amount.range.start;
-        if self.shows_code || NEXT_LINE.contains(&between.len()) {
-            return true;
         }
 
-        let is_marked = price.place.marks.price;
-        let is_sure = self.prices.own().is_some_and(|own| own.is_sure);
-        let mut headings = self.document.shown().headings.iter();
-        let has_other_heading =
-            headings.any(|it| between.contains(&it.range.start) && between.contains(&it.range.end));
-        is_marked && is_sure && !has_other_heading || (is_marked || is_sure) && self.can_be_ordered()
+        let mut scale = Scale::new(self.document, "product");
+        scale.add(&heading.text);
+        if let Some((price, probability)) = likeliest {
+            scale.count("odds of price", (8.0 * probability / (1.01 - probability)) as usize);
+            if probability > 0.2 {
+                let gap = price.amount.range.start.abs_diff(heading.range.end);
+                scale.count("nearness of price", 2_048 / (16 + gap));
+                scale.flag("marked price", price.place.marks.price);
+                scale.flag("price in a sentence", price.before.len() + price.after.len() > 24);
+                let between = heading.range.end..price.amount.start;
+                let mut others = self.document.shown().headings.iter();
+                scale.flag(
+                    "price of a section",
+                    others.any(|it| between.contains(&it.range.start) && between.contains(&it.range.end)),
+                );
+            }
+        }
+        scale.count("prices in cards", self.prices.in_cards());
+        scale.count("other prices", self.prices.all.len() - self.prices.in_cards());
+        scale.flag("code", self.shows_code);
+        scale.flag("stock", self.stock.is_some());
+        scale.flag("telling stock", self.stock.is_some_and(|stock| stock.is_telling));
+        scale.count("own buttons", self.orders.own().filter(|it| it.is_button).count());
+        scale.flag("order form", self.orders.own().any(|it| !it.is_button));
+        scale.flag("first button is foreign", self.orders.0.first().is_some_and(|it| it.place.is_foreign()));
+        self.weigh_frame(heading, &mut scale);
+        scale.probabilities().iter().sum::<f32>() >= LIKELY
+    }
+
+    /// What the page's address, classes and subheadings call it.
+    fn weigh_frame(&self, heading: &Heading<'_>, scale: &mut Scale<'_>) {
+        const MAX_WORDS: usize = 24;
+        let (shown, url) = (self.document.shown(), self.document.page.url);
+        let directories = url.path().trim_end_matches('/').rsplit_once('/').map_or("", |(all, _)| all);
+        for word in label_words(directories).take(MAX_WORDS) {
+            scale.note("path", word);
+        }
+        let digits =
+            url[url::Position::BeforePath..].split(|c: char| !c.is_ascii_digit()).map(str::len).max();
+        scale.flag("number in url", digits >= Some(5));
+        scale.flag("front page", url.path() == "/" && url.query().is_none());
+
+        let is_body = |it: &Ref<'_>| tag(it.value()) == "body";
+        let around = std::iter::once(heading.node).chain(heading.node.ancestors().take(4));
+        for element in around.chain(heading.node.ancestors().find(is_body)) {
+            for word in class_words(element).take(MAX_WORDS).filter(|word| word.len() > 2) {
+                scale.note("class", word);
+            }
+        }
+        let after =
+            shown.headings.iter().filter(|it| it.range.start > heading.range.end && it.range.len() <= 24);
+        for word in after.take(8).flat_map(|it| label_words(&shown.text[it.range.clone()])) {
+            scale.note("subheading", word);
+        }
+        let entities = self.document.graph().entities().filter(|it| it.owner().is_none());
+        let is_other = |name: &str| {
+            ["Article", "Posting", "CollectionPage", "ItemList"].iter().any(|it| name.ends_with(it))
+        };
+        scale.flag("declared otherwise", entities.flat_map(|it| it.types()).any(is_other));
     }
 
     /// A product's reviews and forms repeat its name and price. They lie below its page, link to it by name, and sell nothing, unless
@@ -97,33 +146,7 @@ impl Evidence<'_, '_> {
 
     /// Whether the element around the heading and the price has a way to order.
     fn can_be_ordered(&self) -> bool {
-        const MAX_NODES: usize = 4_000;
-        const MAX_CONTROLS: usize = 8;
-        let Some(heading) = self.document.heading() else { return false };
         let distance = self.pricing.shown.map_or(2, |it| it.place.distance).max(1);
-        let Some(block) = heading.node.ancestors().take(distance + 1).last() else { return false };
-
-        let mut places = Places::around(Some(heading));
-        let after_heading = block.descendants().skip_while(|it| it.id() != heading.node.id()).take(MAX_NODES);
-        after_heading.filter(|it| is_order_control(*it)).take(MAX_CONTROLS).any(|it| places.of(it).is_own())
-    }
-}
-
-fn is_order_control(node: Ref<'_>) -> bool {
-    const CART: [&str; 6] = ["cart", "basket", "warenkorb", "panier", "add to bag", "buy now"];
-    let value = |name| attribute(node.value(), name).unwrap_or_default();
-    let names_cart = |text: &str| {
-        let text = text.to_lowercase();
-        CART.iter().any(|word| text.contains(word))
-    };
-    match tag(node.value()) {
-        "form" => names_cart(value("action")),
-        "input" if value("type") == "submit" => names_cart(value("value")),
-        "input" => matches!(value("name"), "quantity" | "qty"),
-        "button" => {
-            let label = node.descendants().take(8).filter_map(|it| it.value().as_text()).map(|it| &**it);
-            ["class", "id", "name"].map(value).into_iter().chain(label).any(names_cart)
-        }
-        _ => false,
+        self.orders.own().any(|control| control.place.distance <= distance + 1)
     }
 }

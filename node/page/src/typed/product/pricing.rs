@@ -26,21 +26,38 @@ impl<'p, 'g> Pricing<'p, 'g> {
             pricing.overruled = pricing.price.replace((own.price.amount.value, Source::Page));
             pricing.shown = Some(own.price);
         }
+        // Shops also declare 0 for a price that they do not state, so the page must show it.
+        let mut offers = range.all().filter_map(|variant| Some((variant, variant.offer.as_ref()?)));
+        if let Some((variant, offer)) = offers.find(|(_, offer)| offer.price == Some(0.0))
+            && let Some(shown) = prices.free()
+        {
+            pricing = Self {
+                price: Some((0.0, offer.source)),
+                shown: Some(shown),
+                variant: Some(variant),
+                ..Self::default()
+            };
+        }
         let Some((price, source)) = pricing.price else { return pricing };
 
         let offer = pricing.variant.and_then(|variant| variant.offer.as_ref());
         let struck_out = pricing.shown.and_then(|shown| prices.former(shown));
         let regular = match struck_out {
             Some(former) => Some((former.amount.value, Source::Page)),
+            // It would be on another basis than the price that has overruled its own.
+            None if pricing.overruled.is_some() => None,
             None => offer.and_then(|offer| Some((offer.regular_price?, offer.source))),
         };
         pricing.regular = regular.filter(|(regular, _)| *regular > price);
 
-        let symbol = pricing.shown.and_then(|shown| shown.amount.currency.as_ref()?.code.clone());
-        let symbol = symbol.map(|code| (code, Source::Page));
+        let symbol = pricing.shown.and_then(|shown| shown.amount.currency.as_ref());
+        let shown = symbol.and_then(|symbol| Some((symbol.code.clone()?, Source::Page)));
         let mut offers = offer.into_iter().chain(range.all().filter_map(|variant| variant.offer.as_ref()));
         let declared = offers.find_map(|offer| Some((offer.currency.clone()?, offer.source)));
-        pricing.currency = if source == Source::Page { symbol.or(declared) } else { declared.or(symbol) };
+        pricing.currency = match source {
+            Source::Page => shown.or(declared.filter(|(code, _)| symbol.is_none_or(|it| it.may_be(code)))),
+            _ => declared.or(shown),
+        };
         pricing
     }
 
@@ -76,6 +93,7 @@ impl<'p, 'g> Pricing<'p, 'g> {
             return true;
         }
         match self.shown {
+            Some(shown) if shown.is_net => !own.price.is_net && own.price.amount.value > declared,
             // Only a style sheet strikes it out.
             Some(shown) => {
                 own.price.place.marks.current

@@ -1,4 +1,4 @@
-//! What a page without markup says about its product, apart from prices and codes.
+//! What a page without markup says about its product, apart from prices, codes and stock.
 
 use super::place::Places;
 use crate::content::tag;
@@ -6,51 +6,7 @@ use crate::declared::{Found, Source};
 use crate::document::Document;
 use crate::html::{attribute, reference};
 use crate::metadata;
-use crate::shown::letters;
-use crate::typed::{MAX_IMAGES, distinct, offer};
-
-/// A statement such as `In stock`.
-pub(super) struct Stock {
-    pub state: &'static str,
-    /// Whether it follows the heading at once, and is marked as one or stands at an empty price. Only a product's does.
-    pub is_telling: bool,
-}
-
-/// A short line under the heading that begins with `In stock` or the like, unless another contradicts it.
-pub(super) fn stock(document: &Document<'_>, places: &mut Places) -> Option<Stock> {
-    /// Bytes of the line, and of the text after the heading in which it is looked for.
-    const MAX_LINE: usize = 40;
-    const AFTER: usize = 1_500;
-    let (shown, heading) = (document.shown(), document.heading()?);
-    let near = shown.around(heading.range.clone(), 0, AFTER);
-    let mut found: Option<Stock> = None;
-    let mut next = near.start;
-    for line in shown.text[near].split_inclusive(['\n', '\t']) {
-        let start = next;
-        next += line.len();
-        let statement = line.rsplit(':').next()?.split(['(', ',']).next()?;
-        let Some(state) = (line.len() <= MAX_LINE).then(|| offer::availability(statement)).flatten() else {
-            continue;
-        };
-
-        // `Available` alone may be about delivery or a size, and a label is that of a filter.
-        let node = shown.node_at(start)?;
-        let place = places.of(node);
-        let is_marked = place.marks.stock && !node.ancestors().take(3).any(|it| tag(it.value()) == "label");
-        if !place.is_own() || !is_marked && letters(statement) == "available" {
-            continue;
-        }
-        let has_price_slot = || {
-            let next = heading.node.next_siblings().take(2).find(|it| it.value().is_element());
-            next.is_some_and(|it| attribute(it.value(), "class").is_some_and(|class| class.contains("price")))
-        };
-        let is_telling = start <= heading.range.end + MAX_LINE && (is_marked || has_price_slot());
-        if found.get_or_insert(Stock { state, is_telling }).state != state {
-            return None;
-        }
-    }
-    found
-}
+use crate::typed::{MAX_IMAGES, distinct};
 
 /// The value of the first row such as `Brand: Acme` after the heading, if its label is one of `labels`.
 pub(super) fn row(document: &Document<'_>, places: &mut Places, labels: &[&str]) -> Option<String> {

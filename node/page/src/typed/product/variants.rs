@@ -5,9 +5,11 @@ use std::collections::HashSet;
 use serde_json::Value as Json;
 
 use super::code::{gtin, identifier};
-use crate::declared::{Entity, Found, Subject};
+use super::place::Places;
+use crate::declared::{Entity, Found, Source, Subject, Value};
 use crate::document::Document;
 use crate::typed::offer::{MAX_OFFERS, Offer, number};
+use crate::typed::{MAX_IMAGES, distinct};
 
 const TOO_MANY: &str = "the product has 2,000 offers or more; the rest were left out of its variants";
 
@@ -24,10 +26,12 @@ pub(super) struct Range<'g> {
     lists: Vec<Vec<Variant<'g>>>,
     /// The list and position of the one variant that the URL's query names.
     selected: Option<(usize, usize)>,
+    /// Whether the order form has choices, whose prices it loads by a script.
+    pub needs_script: bool,
 }
 
 impl<'g> Range<'g> {
-    pub(super) fn of(document: &Document<'_>, subject: &Subject<'g>) -> Self {
+    pub(super) fn of(document: &'g Document<'_>, subject: &Subject<'g>, places: &mut Places) -> Self {
         let mut syntaxes: Vec<Vec<Entity<'g>>> = Vec::new();
         for entity in &subject.entities {
             match syntaxes.iter_mut().find(|known| known[0].source() == entity.source()) {
@@ -38,6 +42,10 @@ impl<'g> Range<'g> {
 
         // A product has its variants in `hasVariant`, in several offers, or in several descriptions with one name.
         let mut lists = Vec::new();
+        let mut forms = document.graph().entities().filter(|it| it.source() == Source::Form).take(MAX_OFFERS);
+        let form = forms.find(|it| it.element().is_some_and(|form| places.of(form).is_own()));
+        lists.extend(form.map(|form| variants_in(document, form.entities("hasVariant"), true)));
+        let needs_script = lists.iter().any(Vec::is_empty);
         for descriptions in syntaxes {
             let members = descriptions.iter().flat_map(|group| group.entities("hasVariant"));
             lists.push(variants_in(document, members, true));
@@ -47,7 +55,7 @@ impl<'g> Range<'g> {
 
         let selected =
             lists.iter().enumerate().find_map(|(list, variants)| Some((list, select(document, variants)?)));
-        Self { lists, selected }
+        Self { lists, selected, needs_script }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Variant<'g>> {
@@ -57,6 +65,24 @@ impl<'g> Range<'g> {
     pub(super) fn selected(&self) -> Option<&Variant<'g>> {
         let (list, position) = self.selected?;
         self.lists.get(list)?.get(position)
+    }
+
+    pub(super) fn currency(&self) -> Option<&str> {
+        self.all().find_map(|variant| variant.offer.as_ref()?.currency.as_deref())
+    }
+
+    pub(super) fn has_variants(&self) -> bool {
+        self.longest().len() > 1 || self.needs_script
+    }
+
+    /// Those of the variants.
+    pub(super) fn images(&self, document: &Document<'_>) -> Found<Vec<String>> {
+        let products = || self.longest().iter().filter_map(|variant| variant.product);
+        let urls = products()
+            .flat_map(|it| it.values("image"))
+            .filter_map(|it| document.address().resolve(&it.reference()?));
+        let urls = distinct(urls.map(String::from), MAX_IMAGES);
+        (!urls.is_empty()).then_some((urls, products().next()?.source()))
     }
 
     fn longest(&self) -> &[Variant<'g>] {
@@ -98,9 +124,12 @@ impl<'g> Range<'g> {
     pub(super) fn to_json(&self, document: &Document<'_>) -> Found<Vec<Json>> {
         let source = self.longest().get(1)?.own().next()?.source();
         let mut seen = HashSet::new();
-        let all = self.longest().iter().map(|variant| variant.to_json(document));
+        let all = self.longest().iter().map(|variant| variant.to_json(document, self.currency()));
         let different = Vec::from_iter(all.filter(|variant| seen.insert(variant.to_string())));
-        (different.len() > 1).then_some((different, source))
+        // Offers that nothing but the price tells apart are those for larger orders, or of other sellers.
+        let is_named =
+            |it: &Json| ["name", "sku", "gtin", "color", "size", "url"].iter().any(|key| !it[key].is_null());
+        (different.len() > 1 && different.iter().any(is_named)).then_some((different, source))
     }
 }
 
@@ -148,7 +177,8 @@ impl<'g> Variant<'g> {
 
     pub(super) fn price(&self) -> Option<f64> {
         // Shops declare 0 for a price that they do not state.
-        self.offer.as_ref()?.price.filter(|price| *price > 0.0)
+        let offer = self.offer.as_ref()?;
+        offer.price.filter(|price| *price > 0.0 || offer.source == Source::Form)
     }
 
     fn availability(&self) -> Found<&'static str> {
@@ -164,18 +194,19 @@ impl<'g> Variant<'g> {
         self.own().filter_map(|entity| entity.values("url").next()?.reference())
     }
 
-    fn to_json(&self, document: &Document<'_>) -> Json {
+    fn to_json(&self, document: &Document<'_>, currency: Option<&str>) -> Json {
         let value = |found: Found<String>| found.map(|(text, _)| text);
         let text = |name: &'static str| value(self.find(|entity| entity.values(name).next()?.name()));
         let offer = self.offer.as_ref();
+        let options = Vec::from_iter(self.own().flat_map(|it| it.values("option")).filter_map(Value::text));
         serde_json::json!({
-            "name": text("name"),
+            "name": text("name").or_else(|| (!options.is_empty()).then(|| options.join(" / "))),
             "sku": value(self.find(identifier)),
             "gtin": value(self.find(gtin)),
             "color": text("color"),
             "size": text("size"),
             "price": self.price().map(number),
-            "currency": offer.and_then(|it| it.currency.as_ref()),
+            "currency": offer.and_then(|it| it.currency.as_deref().or(currency)),
             "availability": offer.and_then(|it| it.availability),
             "url": self.references().find_map(|it| document.address().resolve(&it)).map(String::from),
         })

@@ -1,6 +1,7 @@
 //! A recipe.
 
 mod shown;
+mod time;
 
 use super::{Column, Item, Kind};
 use crate::declared::{Class, Found, Source, Subject, Value};
@@ -59,12 +60,17 @@ fn read(document: &Document<'_>, subject: &Subject<'_>) -> Option<Item> {
         yields.and_then(|(all, source)| Some((all.into_iter().max_by_key(String::len)?, source))),
     );
 
-    let time = |name| subject.find(&[name], |value| minutes(&value.text()?));
-    let (prep, cook) = (time("prepTime"), time("cookTime"));
+    let time = |name, labels: &[&str]| {
+        let shown = || Some((time::under_label(document.shown(), labels)?, Source::Page));
+        subject.find(&[name], time::declared).or_else(shown)
+    };
+    let prep = time("prepTime", &["preptime", "preparationtime", "vorbereitungszeit", "tempsdepréparation"]);
+    let cook = time("cookTime", &["cooktime", "cookingtime", "kochzeit", "tempsdecuisson"]);
+    let total = time("totalTime", &["totaltime", "readyin", "gesamtzeit", "tempstotal"]);
     let sum = [prep, cook].into_iter().flatten().reduce(|(one, source), (other, _)| (one + other, source));
     item.set("prep_time", prep);
     item.set("cook_time", cook);
-    item.set("total_time", time("totalTime").or(sum));
+    item.set("total_time", total.or(sum));
     item.set("images", super::images(document, subject));
     Some(item)
 }
@@ -103,66 +109,50 @@ fn declared_ingredients(subject: &Subject<'_>) -> Found<Vec<String>> {
 
 fn ingredient(value: Value<'_>) -> Option<String> {
     let Some(entity) = value.entity() else { return value.text() };
-    let parts =
-        Vec::from_iter(["value", "unitText", "name"].into_iter().filter_map(|name| entity.text(name)));
+    let unit = entity.text("unitText").or_else(|| Some(unit_of(&entity.text("unitCode")?).to_owned()));
+    let parts = Vec::from_iter(
+        [entity.text("value"), unit, entity.text("name")].into_iter().flatten().filter(|it| !it.is_empty()),
+    );
     if parts.is_empty() { value.text() } else { Some(parts.join(" ")) }
 }
 
+/// The symbol for a code of UN/CEFACT, or else that code.
+fn unit_of(code: &str) -> &str {
+    const UNITS: &str = "GRM=g KGM=kg MGM=mg MLT=ml CLT=cl DLT=dl LTR=l ONZ=oz OZA=fl.oz LBR=lb G21=cup G24=tbsp G25=tsp C62= H87=";
+    UNITS.split(' ').find_map(|entry| entry.strip_prefix(code)?.strip_prefix('=')).unwrap_or(code)
+}
+
 fn instructions(document: &Document<'_>, subject: &Subject<'_>) -> Found<Vec<String>> {
-    let declared =
-        subject.list(&["recipeInstructions", "step", "instructions"], |value| steps(value, MAX_LEVELS));
+    let declared = subject.list(&["recipeInstructions", "step", "instructions"], Some);
+    let declared = declared.map(|(values, source)| (in_order(values, MAX_LEVELS), source));
+    let declared = declared.filter(|(steps, _)| !steps.is_empty());
     declared.or_else(|| Some((shown::instructions(document.shown())?, Source::Page)))
 }
 
-/// The steps in a text, a step or a section. A section's name comes before its steps.
-fn steps(value: Value<'_>, levels: usize) -> Vec<String> {
-    let Some(entity) = value.entity() else { return value.lines() };
-    if let Some(text) = entity.values("text").map(Value::lines).find(|lines| !lines.is_empty()) {
-        return vec![text.join("\n")];
+/// The steps of several values, by their positions if each has one.
+fn in_order(mut values: Vec<Value<'_>>, levels: usize) -> Vec<String> {
+    let position = |value: &Value<'_>| value.entity()?.text("position")?.parse::<u32>().ok();
+    if values.iter().all(|value| position(value).is_some()) {
+        values.sort_by_cached_key(position);
     }
-
-    let mut inner = Vec::new();
-    for part in ["itemListElement", "item", "step"]
-        .into_iter()
-        .flat_map(|name| entity.values(name))
-        .filter(|_| levels > 0)
-    {
-        inner.extend(steps(part, levels - 1));
-    }
-    if inner.is_empty() {
-        return entity
-            .text("description")
-            .or_else(|| entity.text("name"))
-            .map_or_else(|| value.lines(), |text| vec![text]);
-    }
-    entity.text("name").filter(|_| entity.is("HowToSection")).into_iter().chain(inner).collect()
+    values.into_iter().flat_map(|value| steps(value, levels)).collect()
 }
 
-/// A duration in ISO 8601, or in English words. `None` for zero, which templates write for an unknown time.
-fn minutes(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase();
-    let is_iso = text.starts_with('p') && !text.starts_with("pre");
-    let mut rest = text.as_str();
-    let mut total = 0.0;
-    while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
-        let length =
-            rest[start..].find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len() - start);
-        let number: f64 = rest[start..start + length].parse().ok()?;
-        rest = rest[start + length..].trim_start();
-        // Before the `T` of ISO 8601, an `M` is a month.
-        let is_date = is_iso
-            && rest.get(1..).is_some_and(|after| {
-                after.starts_with(|c: char| c == 't' || c.is_ascii_digit()) && after.contains('t')
-            });
-        total += number
-            * match rest.chars().next() {
-                Some('y' | 'm') if is_date && number == 0.0 => 0.0,
-                Some('d') => 1_440.0,
-                Some('h') => 60.0,
-                Some('m') | None if !is_date => 1.0,
-                Some('s') if is_iso || rest.starts_with("sec") => 1.0 / 60.0,
-                _ => return None,
-            };
+/// The steps in a text, a step or a section. A section's name and text come before its steps.
+fn steps(value: Value<'_>, levels: usize) -> Vec<String> {
+    let Some(entity) = value.entity() else { return value.lines() };
+    let text =
+        entity.values("text").map(Value::lines).find(|lines| !lines.is_empty()).map(|lines| lines.join("\n"));
+    let is_section = entity.is("HowToSection");
+    if text.is_some() && !is_section {
+        return Vec::from_iter(text);
     }
-    Some(total.round() as u64).filter(|minutes| (1..1_000_000).contains(minutes))
+
+    let parts = ["itemListElement", "item", "step"].into_iter().flat_map(|name| entity.values(name));
+    let inner = if levels > 0 { in_order(parts.collect(), levels - 1) } else { Vec::new() };
+    if inner.is_empty() {
+        let text = text.or_else(|| entity.text("description")).or_else(|| entity.text("name"));
+        return text.map_or_else(|| value.lines(), |text| vec![text]);
+    }
+    entity.text("name").filter(|_| is_section).into_iter().chain(text).chain(inner).collect()
 }

@@ -1,5 +1,6 @@
 //! Takes the links in a response's headers.
 
+use dolomedes_document::scan::links::is_data_type;
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_fetch::link_header;
 use http::{HeaderMap, header};
@@ -28,7 +29,9 @@ impl LinkCollector<'_> {
             } else if ["prev", "first", "last"].iter().any(|rel| link.has_rel(rel)) {
                 !self.follow.paginates && !self.is_known_first_page(&target)
             } else {
-                link.has_rel("canonical") || link.has_rel("alternate")
+                let is_wanted =
+                    self.wants_other_forms() || !link.media_type.as_deref().is_some_and(is_data_type);
+                link.has_rel("canonical") || link.has_rel("alternate") && is_wanted
             };
             if leads {
                 self.record.links.found += 1;
