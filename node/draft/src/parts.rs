@@ -103,7 +103,8 @@ pub(super) fn varying<'a>(document: &'a Document<'a>, blocks: &[Element<'a>]) ->
 
 /// How much the parts tell. A single part is not a record, and a link with its text is hardly one.
 pub(super) fn weight(parts: &[Part<'_>]) -> usize {
-    const LINK_DIVISOR: usize = 16;
+    const LINK_DIVISOR: usize = 8;
+    const PRICE_FACTOR: usize = 4;
     let of = |part: &Part<'_>, text: &str| {
         10 + if part.role == Role::Text { text.len().min(MAX_WEIGHT) } else { 0 }
     };
@@ -111,6 +112,7 @@ pub(super) fn weight(parts: &[Part<'_>]) -> usize {
     match parts {
         [] | [_] => 0,
         [text, link] if link.role == Role::Link && text.steps == link.steps => weight.div_ceil(LINK_DIVISOR),
+        _ if parts.iter().any(|part| part.texts().all(is_price)) => weight * PRICE_FACTOR,
         _ => weight,
     }
 }

@@ -356,3 +356,30 @@ fn a_time_of_day_is_no_key() {
     let rules = drafted(HTML, &format!("<table class=log><tr><th>Time<th>Comment{rows}</table>")).unwrap();
     assert!(rules.contains("key: [comment]"), "{rules}");
 }
+
+#[test]
+fn a_column_of_icons_is_text_and_one_of_pictures_is_not() {
+    let row = |n: usize| {
+        let (sign, word) = if n.is_multiple_of(2) { ("cross", "No") } else { ("tick", "Yes") };
+        format!(
+            "<tr><td>Plan {n}<td><img src=/{sign}.png><td><img src=/i{}.png alt={word}><td><img src=/{n}.jpg alt='Plan {n}'>",
+            n % 2
+        )
+    };
+    let page = format!(
+        "<table class=plans><tr><th>Plan<th>Mail<th>Backup<th>Photo{}</table>",
+        String::from_iter((1..9).map(row))
+    );
+    let first = json!({"row": {"plan": "Plan 1", "mail": "✓", "backup": "Yes", "photo": "https://shop.example/1.jpg"}});
+    check(HTML, &[(page, 8, first)]);
+}
+
+#[test]
+fn many_bare_links_do_not_outweigh_a_short_list() {
+    let cards = repeat(5, "<div class=tile><a href=/p/@>Pump @</a><span class=price>€1@.00</span></div>");
+    let searches = repeat(90, "<li><a href=/s/@>Pumps of size @</a>");
+    assert_eq!(
+        extracted(HTML, &format!("<div>{cards}</div><ul class=more>{searches}</ul>")).1.items.len(),
+        5
+    );
+}

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import socket
+import subprocess
 
 import pytest
 from mcp import Client, StdioServerParameters
@@ -124,3 +125,9 @@ def test_a_model_tries_list_to_detail_rules_and_searches_the_result():
     assert server.call("POST", "/v1/map", {"url": site.url()}, {"Origin": server.url}).ok()["links"]
     site.routes["/p"] = html(links("/", "/p/1"))
     each_once(server.call("POST", "/v1/map", {"url": site.url("/p")}).ok()["links"], site.urls("/p", "/p/1"))
+
+
+def test_the_error_for_a_broken_line_has_no_id():
+    command = [binary(), "mcp", "--data-dir", temporary_directory(), "--listen", f"127.0.0.1:{free_port()}", "--browser", "none"]
+    reply = json.loads(subprocess.run(command, input="{broken\n", capture_output=True, text=True, timeout=60).stdout)
+    assert (sorted(reply), reply["error"]["code"]) == (["error", "jsonrpc"], -32700)

@@ -99,3 +99,12 @@ def test_a_run_is_equal_or_names_the_url(seed):
 
     site.routes.update(healthy)
     assert run(job, "--refresh") == (expected, set()), faults
+
+
+def test_spans_that_a_collector_rejects_are_reported():
+    reason = b"over the quota"
+    rejected = b"\x08\x05\x12" + bytes([len(reason)]) + reason
+    collector = Site({"/v1/traces": Response(b"\x0a" + bytes([len(rejected)]) + rejected, "application/x-protobuf")})
+    variables = {"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": collector.url("/v1/traces", "127.0.0.1"), "OTEL_EXPORTER_OTLP_TIMEOUT": "0"}
+    command = [binary(), "crawl", Site({"/": html("Hello")}).url(), *LOCAL]
+    assert reason.decode() in Child(*command, environment=variables, cwd=temporary_directory()).finish().stderr

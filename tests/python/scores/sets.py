@@ -106,10 +106,14 @@ def wcxb(root: Path) -> Iterator[Page]:
 
 
 def shops(root: Path) -> Iterator[Page]:
-    """Product pages from anywhere. Each line of `index.jsonl` has a `file` and its `url`."""
+    """Pages of any shops. Each line of `index.jsonl` has a `file`, its `url`, and perhaps `is_product` or the `truth` from a database."""
     for line in (root / "index.jsonl").read_text().splitlines():
         entry = json.loads(line)
-        yield Page("shops", root / entry["file"], entry["url"], "product")
+        path, url = root / entry["file"], entry["url"]
+        if "truth" in entry:
+            yield Page("programs", path, url, "product", entry["truth"], is_stripped=True)
+        else:
+            yield Page("shops" if entry.get("is_product", True) else "no product", path, url, "product")
 
 
 LAYOUTS = {"dataset": zyte, "tests/resources": fundus, "tests/test_data": recipe_scrapers, "ground-truth": wcxb, "index.jsonl": shops}
@@ -119,5 +123,5 @@ def load(root: Path) -> list[Page]:
     """Of the pages that people have labelled, those of half the sites are left out. They are for independent checks."""
     for mark, read in LAYOUTS.items():
         if (root / mark).exists():
-            return [page for page in read(root) if not page.labels or page.digest[-1] % 2 == 0]
+            return [page for page in read(root) if page.set in ("shops", "programs", "no product") or page.digest[-1] % 2 == 0]
     raise SystemExit(f"{root} is no set of pages; it should hold one of {', '.join(LAYOUTS)}")

@@ -161,3 +161,11 @@ def test_a_repair_keeps_a_price_in_the_box_of_its_product(css):
     dolomedes("rules", "repair", file, crawl.out, "--write", repaired, *LOCAL, "--delay", "0").finish()
     repaired.replace(file)
     assert prices(crawl.run()) == before and (f"Desk {COUNT - 1}", None) in before, file.read_text()
+
+
+def test_a_draft_for_a_category_takes_no_selection_on_the_front_page_for_the_whole():
+    site = shop()
+    site.routes["/"] = html(f"<h1>Shop</h1>{tiles([1, 2, 3])}{links('/shop/aisle/1/')}")
+    rules = write_file("rules.yaml", dolomedes("rules", "init", site.url("/shop/aisle/1/"), *LOCAL).finish().stdout)
+    Crawl(site.url("/shop/aisle/1/"), "--rules", rules).start().finish()
+    contains(Crawl(site.url(), "--rules", rules).start().finish(3).stderr, "incomplete")

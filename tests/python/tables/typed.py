@@ -104,3 +104,14 @@ def test_python_the_api_and_mcp():
             shop.check(item["data"] for item in (await use(client, "job_results", job=job))["items"])
 
     asyncio.run(run())
+
+
+def test_the_other_forms_of_a_product_are_fetched_only_with_assets():
+    others = {"/big.JPG": "", "/p/1/feed": "application/rss+xml", "/p/1.json": "application/json"}
+    head = "".join(f"<link rel=alternate type={kind} href={path}>" for path, kind in others.items() if kind)
+    head += f"<link rel=alternate hreflang=de href=/de/1>{Shop().declared(1)}"
+    front = html(links("/p/1"), head="<link rel=alternate type=application/rss+xml href=/feed>")
+    for options, count in [((), 0), (("--assets",), 1)]:
+        site = Site({"/": front, "/p/1": html(f"<h1>Pump 1</h1>{links('/big.JPG')}", "Pump 1", head=head)})
+        Folder().fetch("crawl", site.url(), "--extract", "product", *options, code=None)
+        assert [len(site.requests(path)) for path in [*others, "/feed", "/de/1"]] == [count] * 3 + [1, 1]

@@ -137,3 +137,15 @@ def test_a_large_file_is_stored_once_and_can_be_had_again():
     first.unlink()
     folder.fetch(*command, "--full")
     assert first.read_bytes() == photo
+
+
+def test_a_copy_sends_the_referer_that_a_browser_would():
+    cdn = Site({"/c.png": PNG})
+    site = Site({"/": redirect("/private/page"), "/i.png": PNG})
+    site.routes["/private/page"] = html(f"<img src=/i.png><img src={cdn.url('/c.png', 'cdn.test')}>")
+    for options, own, other in [
+        ((), site.url("/private/page"), site.url("/")),
+        (("--middleware", "{referer: no-referrer}"), None, None),
+    ]:
+        download(Folder(), site, *options)
+        assert (site.requests("/i.png")[-1].headers["referer"], cdn.requests("/c.png")[-1].headers["referer"]) == (own, other)

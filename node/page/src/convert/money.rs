@@ -71,8 +71,10 @@ pub(crate) fn has_mils(code: &str) -> bool {
 /// The one amount in a text. Three digits after a single separator are thousands, unless the currency `has_mils`.
 pub(crate) fn amount(text: &str, has_mils: bool) -> Option<f64> {
     let text = to_ascii(&text[..text.floor_char_boundary(64)]);
-    let is_comma = text.contains(',');
-    let decided = || number::parse(&text, Locale::parse(if is_comma == has_mils { "de" } else { "en" }).ok());
+    static LOCALES: LazyLock<[Option<Locale>; 2]> =
+        LazyLock::new(|| ["en", "de"].map(|it| Locale::parse(it).ok()));
+    let has_decimal_comma = text.contains(',') == has_mils;
+    let decided = || number::parse(&text, LOCALES[usize::from(has_decimal_comma)]);
     number::parse(&text, None)
         .or_else(|cause| if cause == number::AMBIGUOUS { decided() } else { Err(cause) })
         .ok()?

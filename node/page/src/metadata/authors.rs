@@ -78,6 +78,10 @@ pub(super) fn choose<'b>(
         scale.note("origin", claim.origin);
         scale.flag("organization", claim.is_organization);
         scale.flag("site", is_site(first));
+        let has_byline = claims
+            .iter()
+            .any(|it| it.source == Source::Page && it.origin != "marked" && is_person(&it.names[0]));
+        scale.flag("publisher beside a byline", claim.is_organization && is_site(first) && has_byline);
         scale.flag("one word", !first.contains(' ') && first.is_ascii());
         scale.flag("long", first.split(' ').count() > 3);
         scale.flag("not a name", first.contains(|c: char| c.is_ascii_digit() || "@:/_".contains(c)));

@@ -77,6 +77,10 @@ impl<'a> Shown<'a> {
     }
 
     fn write(&mut self, node: Ref<'a>, text: &str, gap: &mut Gap) {
+        // Most nodes only indent the source.
+        if !text.is_empty() && text.trim_ascii().is_empty() {
+            return *gap = Gap::Space.max(*gap);
+        }
         let mut is_first = true;
         for (index, word) in text.split(char::is_whitespace).enumerate() {
             if index > 0 {

@@ -23,7 +23,12 @@ pub(super) fn of(
     let page = &address.fetched;
     let canonical = address.canonical.clone().map(|url| (url, Source::Meta));
     let declared = subject.find(&["url"], |value: Value<'_>| address.resolve(&value.reference()?));
-    for (mut url, source) in canonical.into_iter().chain(declared) {
+    let offered = subject
+        .find(&["offers"], |value| address.resolve(&value.entity()?.values("url").next()?.reference()?));
+    let home = declared.iter().chain(&offered).find(|(url, _)| is_in_other_category(url, page)).cloned();
+    // A canonical URL that only repeats the request says nothing.
+    let home = home.filter(|_| address.canonical.as_ref() == Some(page));
+    for (mut url, source) in home.into_iter().chain(canonical).chain(declared) {
         url.set_fragment(None);
         if is_own(&url, page, name, sku) {
             let id = without_scheme(&url);
@@ -40,6 +45,18 @@ pub(super) fn of(
         (None, _) => without_scheme(page),
     };
     ((page.to_string(), Source::Url), id)
+}
+
+/// Whether a URL has the page's numbered name in another directory, which is not that of another language.
+fn is_in_other_category(url: &Url, page: &Url) -> bool {
+    let language = |url: &Url| url.path_segments()?.next().filter(|it| it.len() <= 5).map(str::to_owned);
+    let last = last_segment(url);
+    url.query().is_none()
+        && page.query().is_none()
+        && last == last_segment(page)
+        && last.contains(|c: char| c.is_ascii_digit())
+        && language(url) == language(page)
+        && url.path().trim_end_matches('/') != page.path().trim_end_matches('/')
 }
 
 /// Whether a URL that the page states is that of its item, and not one that other items may share.

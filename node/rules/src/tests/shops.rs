@@ -52,6 +52,13 @@ fn a_shown_price_is_read_with_what_the_markup_says() {
         ("24", "EUR", "<p class=price>$27.00", json!([27, null, null])),
         ("24", "CAD", "<p class=price>$27.00", json!([27, null, "CAD"])),
         ("24", "EUR", "<p class=regular-price>€30.00<p class=current-price>€24.00", json!([24, 30, "EUR"])),
+        (
+            "24",
+            "EUR",
+            "<p><b class=normalprice>€30.00</b> <b class=specialPrice>€24.00</b> Save 20%",
+            json!([24, 30, "EUR"]),
+        ),
+        ("47.95", "EUR", "<b class=price>€ 47\n<sup>95</sup></b>", json!([47.95, null, "EUR"])),
         ("50", "EUR", "<p class=price>59,50 € – 83,30 €", json!([59.5, null, "EUR"])),
         (
             "150",
@@ -97,6 +104,7 @@ fn the_stock_is_read_from_the_page() {
         ("", "<p class=availability>Нет в наличии</p>", json!("OutOfStock")),
         ("", "<p class=stock>Nicht vorrätig</p>", json!("OutOfStock")),
         ("", "<button disabled>Sold out</button>", json!("OutOfStock")),
+        ("", "<p>Availability: Out Of Stock</p><button>Add to Cart</button>", json!("OutOfStock")),
         ("", "<p class=stock>Pre-order</p>", json!("PreOrder")),
         ("", "<div class='stock hidden'>Out of stock</div><button>Buy</button>", json!(null)),
         ("", "<label>XL: sold out</label><button>Buy</button>", json!(null)),
@@ -206,6 +214,34 @@ fn a_canonical_url_may_add_a_language_but_no_number() {
     assert_eq!(id("id=2", "id=2&lang=en"), id("id=2&lang=en", "id=2&lang=en"));
     assert_eq!(id("path=5&id=2", "lang=en&id=2"), id("id=2", "lang=en&id=2"));
     assert_ne!(id("shop=1&p=2", "shop=1&id=9"), id("shop=1&p=3", "shop=1&id=9"));
+}
+
+#[test]
+fn a_declared_url_in_another_category_outranks_a_canonical_one_that_repeats_the_request() {
+    let id = |path: &str, home: &str| {
+        let page = format!(
+            "<link rel=canonical href={path}>{}",
+            page(&offered(json!({"price": 5, "url": home})), "")
+        );
+        item_at("product", &format!("https://shop.example{path}"), &page)["id"].clone()
+    };
+    assert_eq!(
+        id("/garden/well-pump-7", "/water/deep/well-pump-7"),
+        id("/bargains/well-pump-7", "/water/deep/well-pump-7")
+    );
+    assert_ne!(
+        id("/de/garden/well-pump-7", "/garden/well-pump-7"),
+        id("/garden/well-pump-7", "/garden/well-pump-7")
+    );
+}
+
+#[test]
+fn a_list_with_its_own_order_button_is_no_product() {
+    let page = format!(
+        "<h1 class=product-list-heading>Pumps</h1><form action=/cart><button>Add selected to cart</button>{}</form>",
+        cards(false)
+    );
+    assert_eq!(item_at("product", URL, &page), Value::Null);
 }
 
 #[test]

@@ -206,7 +206,7 @@ impl Stages {
             requested: rendered.map_or(&[], |it| &it.assets),
             is_reserved: false,
             is_stub,
-            is_product: !output.found.extraction.items.is_empty()
+            is_product: output.found.extraction.counts.iter().any(|(_, counts)| counts.items > 0)
                 && rules.is_some_and(|version| version.rules.reads_only_products()),
             lists_known: rules.is_some_and(RuleVersion::has_keys),
         };

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use crate::content::tag;
 use crate::convert::{self, Currency, JOINT};
 use crate::html::attribute;
 use crate::shown::Shown;
@@ -121,19 +122,23 @@ fn number_at(text: &str, start: usize) -> (String, usize) {
 fn cents_apart<'s>(shown: &'s Shown<'_>, digits: &str, whole: Range<usize>) -> Option<&'s str> {
     let (text, at) = (shown.text.as_str(), whole.end + 1);
     let has_fraction = digits.rfind([',', '.']).is_some_and(|it| digits.len() - it <= 3);
-    if has_fraction || !text[whole.end..].starts_with([' ', '\n']) || !is_priced_cents(text, at) {
+    if has_fraction
+        || !text[whole.end..].starts_with([' ', '\n'])
+        || cents_at(text, at).is_none() && !is_priced_cents(text, at)
+    {
         return None;
     }
     let (first, second) = (shown.node_at(whole.start)?, shown.node_at(at)?);
     let is_alone = second.value().as_text().is_some_and(|it| it.trim().chars().count() <= 4);
     let are_close = second.ancestors().take(3).any(|it| first.ancestors().take(3).any(|other| other == it));
-    // On lines of their own, two numbers may be a price and a count.
+    // On lines of their own, or before further words, two numbers may be a price and a count.
     let is_raised = || {
         let element = second.parent().map(|it| it.value());
         let class = element.and_then(|it| attribute(it, "class")).unwrap_or_default().to_ascii_lowercase();
-        ["cent", "decimal", "fraction"].iter().any(|word| class.contains(word))
+        element.is_some_and(|it| tag(it) == "sup")
+            || ["cent", "decimal", "fraction"].iter().any(|word| class.contains(word))
     };
-    let is_on_line = text[whole.end..].starts_with(' ');
+    let is_on_line = text[whole.end..].starts_with(' ') && is_priced_cents(text, at);
     (first != second && is_alone && are_close && (is_on_line || is_raised())).then(|| &text[at..at + 2])
 }
 

@@ -1,9 +1,6 @@
 //! What speaks for or against each amount on a page being the price of its product.
 
-use std::sync::LazyLock;
-
 use memchr::memmem;
-use regex::Regex;
 
 use super::order::Orders;
 use super::price::{Price, label_words};
@@ -115,12 +112,11 @@ fn weigh_form(price: &Price, text: &str, scale: &mut Scale<'_>) {
     }
 }
 
+/// Whether the words after the last figure do.
 fn names_price(label: &str) -> bool {
-    static PRICE: LazyLock<Option<Regex>> = LazyLock::new(|| {
-        let words = "price|preis|prix|precio|preço|prezzo|prijs|pris|hinta|cena|cijena|preț|fiyat|kaina|цена|ціна|τιμή|價|价|価|가격|السعر|מחיר|giá|harga";
-        Regex::new(&format!("(?i)(?:{words})[^0-9]*$")).ok()
-    });
-    PRICE.as_ref().is_some_and(|price| price.is_match(label))
+    const WORDS: &str = "price preis prix precio preço prezzo prijs pris hinta cena cijena preț fiyat kaina цена ціна τιμή 價 价 価 가격 السعر מחיר giá harga";
+    let label = label.rsplit(|c: char| c.is_ascii_digit()).next().unwrap_or_default().to_lowercase();
+    label.len() > 2 && WORDS.split(' ').any(|word| label.contains(word))
 }
 
 /// Arithmetic tells a saving, an instalment and a net price in any language.

@@ -51,13 +51,14 @@ fn is_label(text: &str) -> bool {
     static LABEL: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let english = r"sku|item|(?:product|item|article|art\.?|stock|catalog(?:ue)?|cat\.?|order|web) ?(?:code|number|no|id)";
         let germanic = r"(?:artikel|art\.|bestell|produkt|vare|tuote)[- ]?(?:nummer|numero|nr|code)|artnr";
-        let romance = r"r[ée]f(?:[ée]rence|erencia|erência)?|(?:c[oó]d(?:ice|igo|e)?|id)\.?(?: (?:d[eou][lo]? )?(?:art[ií]c\w+|prod\w+))|c[oó]d(?:ice|igo)?";
-        let eastern = r"артикул|код(?: товар[ау])?|k[oó]d(?: (?:produktu|zboží|tovaru))?|šifra(?: \w+)?|cikkszám|(?:ürün|stok) kodu|kods|kodas";
+        let romance = r"r[ée]f(?:[ée]rence|erencia|erência)?|(?:c[oó]d(?:ice|igo|e)?|id)\.?(?: (?:d[eou][lo]? )?(?:art[ií]c[a-z]+|prod[a-z]+))|c[oó]d(?:ice|igo)?";
+        let eastern = r"k[oó]d(?: (?:produktu|zboží|tovaru))?|cikkszám|stok kodu|kods|kodas";
+        let unbounded = "артикул|код(?: товар[ау])?|šifra(?: [a-z]+)?|ürün kodu";
         let asian = "商品(?:編號|编号|番号|コード)|品番|货号|貨號|상품 ?(?:번호|코드)|מק\"?ט|קוד מוצר|(?:رمز|كود) المنتج";
         let labels = [english, germanic, romance, eastern].join("|");
-        Regex::new(&format!(r"(?i)(?:(?:^|[^a-z])(?:{labels})|{asian})[ \t\n:：#.-]{{0,4}}$")).ok()
+        Regex::new(&format!(r"(?:(?-u:^|\b)(?:{labels})|{unbounded}|{asian})[ \t\n:：#.-]{{0,4}}$")).ok()
     });
-    LABEL.as_ref().is_some_and(|label| label.is_match(text))
+    LABEL.as_ref().is_some_and(|label| label.is_match(&text.to_lowercase()))
 }
 
 /// A word that may be a code.
@@ -103,7 +104,8 @@ impl<'s> Candidate<'s> {
         let is_in_url = digits.len() >= MIN_DIGITS && url.contains(&digits)
             || !digits.is_empty() && code.len() >= MIN_DIGITS && url.contains(&code.to_ascii_lowercase());
         let is_value = follows_colon || start == line.start || label.ends_with('\t');
-        let is_statement = is_value && !digits.is_empty() && code.len() > 3 && after.len() <= 2;
+        let is_statement =
+            is_value && (!digits.is_empty() || follows_colon) && code.len() > 3 && after.len() <= 2;
         (is_labelled || is_in_url || is_statement).then_some(Self {
             code,
             start,

@@ -13,8 +13,11 @@ use crate::weigh::Scale;
 
 /// Prices of other products from which a page without one of its own is a list.
 const MIN_CARDS: usize = 3;
-/// The probability from which a page that declares no product is one.
+/// The probability from which a page that declares no product is one, and the same if it has no price either.
 const LIKELY: f32 = 0.5;
+const SURE: f32 = 0.85;
+/// The probability from which an amount may be its price.
+const POSSIBLE: f32 = 0.2;
 
 pub(super) struct Evidence<'e, 'a> {
     pub document: &'e Document<'a>,
@@ -61,11 +64,17 @@ impl Evidence<'_, '_> {
             return false;
         }
 
+        // A list has buttons too.
+        let has_own_price = likeliest.is_some_and(|(_, probability)| probability > POSSIBLE);
+        if self.prices.in_cards() >= MIN_CARDS && !has_own_price && self.stock.is_none() && !self.shows_code {
+            return false;
+        }
+
         let mut scale = Scale::new(self.document, "product");
         scale.add(&heading.text);
         if let Some((price, probability)) = likeliest {
             scale.count("odds of price", (8.0 * probability / (1.01 - probability)) as usize);
-            if probability > 0.2 {
+            if has_own_price {
                 let gap = price.amount.range.start.abs_diff(heading.range.end);
                 scale.count("nearness of price", 2_048 / (16 + gap));
                 scale.flag("marked price", price.place.marks.price);
@@ -87,7 +96,7 @@ impl Evidence<'_, '_> {
         scale.flag("order form", self.orders.own().any(|it| !it.is_button));
         scale.flag("first button is foreign", self.orders.0.first().is_some_and(|it| it.place.is_foreign()));
         self.weigh_frame(heading, &mut scale);
-        scale.probabilities().iter().sum::<f32>() >= LIKELY
+        scale.probabilities().iter().sum::<f32>() >= if self.pricing.price.is_some() { LIKELY } else { SURE }
     }
 
     /// What the page's address, classes and subheadings call it.

@@ -1,5 +1,9 @@
 //! The buttons and forms with which a visitor orders.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
+
 use super::place::{Place, Places};
 use crate::content::{Ref, tag};
 use crate::document::Document;
@@ -65,9 +69,8 @@ impl Orders {
 }
 
 fn names_cart(text: &str) -> bool {
-    static NAMES: std::sync::LazyLock<Option<regex::Regex>> =
-        std::sync::LazyLock::new(|| regex::Regex::new(&format!("(?i){CART}")).ok());
-    !text.is_empty() && NAMES.as_ref().is_some_and(|names| names.is_match(text))
+    static NAMES: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(CART).ok());
+    !text.is_empty() && NAMES.as_ref().is_some_and(|names| names.is_match(&text.to_lowercase()))
 }
 
 fn is_submit(node: Ref<'_>) -> bool {

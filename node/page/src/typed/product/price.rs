@@ -24,7 +24,8 @@ const BESIDE: usize = 80;
 const FORMER: &str = "was rrp msrp mrp list original originally compare previous uvp statt vorher antes avant anziché listino adviesprijs \
                       původní poprzednia старая 原價 原价 定価 建議售價 市場價 정가";
 const OTHER: &str = "save off shipping ship delivery postage over month mo versand versandkosten sparen ersparnis livraison économisez envío \
-                     ahorra frete spedizione risparmi verzendkosten dostawa doprava ušetříte kargo доставка экономия 送料 運費 每期 배송비";
+                     ahorra frete spedizione risparmi verzendkosten dostawa doprava ušetříte kargo доставка экономия monthly monatlich monat mois mensual mese maand \
+                     měsíčně miesięcznie месяц splátky raten cuotas parcelas taksit 送料 運費 每期 배송비";
 const NET: &str = "ex excl exkl excluding without net netto zzgl ohne hors ht sin bez brez без 税抜";
 /// What a unit price is for.
 const MEASURES: &str = "kg kilo g l ml litre liter m oz lb";
@@ -103,7 +104,15 @@ impl Prices {
                     && !other.is_other
                     && (price.place.marks.former || other.place.marks.current)
             };
-            let is_marked = price.place.marks.former || price.place.marks.regular;
+            let touches_offer = |next: &Price| {
+                next.place.marks.current
+                    && next.before.len() <= 2
+                    && next.before.start == price.amount.range.end
+            };
+            let is_marked = price.place.marks.former
+                || price.place.marks.regular
+                || !price.place.marks.current
+                    && all.get(at + 1).is_some_and(|next| touches_offer(next) && replaces(next));
             all[at].is_former |= is_marked && all.iter().any(replaces);
         }
 
@@ -199,6 +208,7 @@ impl Price {
         let has_remark = after.trim_start().starts_with(['+', '&', ',', '(']);
         let is_last = text[self.after.end..].chars().next().is_none_or(|next| next == '\n');
         let is_labelled_after = |list: &str| has(after, 2, list) && !has_remark && is_last;
+        let is_discount = after.contains('%');
 
         self.is_former = self.place.is_struck || has(before, usize::MAX, FORMER);
         // `excl. shipping` is not about tax.
@@ -208,7 +218,7 @@ impl Price {
             || ends_range
             || is_per && has(after, 2, MEASURES)
             || has(before, usize::MAX, OTHER)
-            || is_labelled_after(OTHER) && !has(after, 1, NET);
+            || is_labelled_after(OTHER) && !has(after, 1, NET) && !is_discount;
     }
 
     fn is_visible(&self) -> bool {

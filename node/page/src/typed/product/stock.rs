@@ -28,6 +28,7 @@ const SOLD_OUT: &str = "out.of.stock|sold.?out|not in stock|no stock|unavailable
     売り切れ|在庫切れ|在庫なし|品切れ|完売|缺货|缺貨|售完|售罄|품절|غير متوفر|نفدت|אזל|hết hàng|stok habis";
 const IN_STOCK: &str = "in.stock|available|auf lager|vorrätig|lieferbar|verfügbar|en stock|disponib|disponível|em estoque|op voorraad|\
     dostępny|w magazynie|skladem|skladom|raktáron|în stoc|på lager|i lager|varastossa|stokta var|в наличии|в наявності|在庫あり|有货|متوفر|במלאי";
+const LABELS: &str = "availab|stock|status|verfügbar|lager|disponib|beschikbaar|voorraad|dostępno|dostupno|наличие|доступность";
 const LATER: [(&str, &str); 2] =
     [("PreOrder", "pre.?order|vorbestell|précommande"), ("BackOrder", "back.?order")];
 
@@ -69,7 +70,9 @@ pub(super) fn read(document: &Document<'_>, places: &mut Places, orders: &Orders
 
         // A label is that of a filter or a size.
         let is_choice = node.ancestors().take(3).any(|it| tag(it.value()) == "label");
-        let is_marked = place.marks.stock && !is_choice;
+        let label = lower[..phrase.start].trim_end().strip_suffix(':').map(str::trim);
+        let is_labelled = label.is_some_and(|label| LABELS.split('|').any(|it| label.starts_with(it)));
+        let is_marked = (place.marks.stock || is_labelled) && !is_choice;
         let has_price_slot = || {
             let next = heading.node.next_siblings().take(2).find(|it| it.value().is_element());
             next.is_some_and(|it| class_words(it).any(|word| word == "price"))
@@ -99,6 +102,7 @@ pub(super) fn read(document: &Document<'_>, places: &mut Places, orders: &Orders
         scale.count("earlier statements", sold_out.len());
         scale.flag("above heading", start < heading.range.start);
         scale.flag("marked", is_marked);
+        scale.flag("labelled", is_labelled);
         scale.flag("choice", is_choice);
         scale.flag("telling", stock.is_telling);
         scale.flag("after one in stock", on_sale.is_some());
