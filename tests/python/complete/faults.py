@@ -12,8 +12,8 @@ from dataclasses import replace
 
 import pytest
 
-from kit import Response, Site, html, links, redirect
-from render.harness import Crawl, rule_file
+from kit import Child, Response, Site, binary, html, links, redirect, temporary_directory
+from render.harness import LOCAL, Crawl, rule_file
 
 MAX_BODY = 12 << 20
 GZIP = {"Content-Encoding": "gzip"}

@@ -49,7 +49,12 @@ pub(super) fn of(
 
 /// Whether a URL has the page's numbered name in another directory, which is not that of another language.
 fn is_in_other_category(url: &Url, page: &Url) -> bool {
-    let language = |url: &Url| url.path_segments()?.next().filter(|it| it.len() <= 5).map(str::to_owned);
+    let language = |url: &Url| {
+        url.path_segments()?
+            .next()
+            .filter(|it| it.split(['-', '_']).all(|part| part.len() <= 3))
+            .map(str::to_owned)
+    };
     let last = last_segment(url);
     url.query().is_none()
         && page.query().is_none()

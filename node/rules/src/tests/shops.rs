@@ -83,12 +83,7 @@ fn a_doubtful_value_is_null_with_its_reason() {
     let named = json_ld(json!({"@type": "Product", "name": "Well pump", "sku": "WP"}));
     for (declared, shown, field, reason) in [
         (&in_stock, "<p class=stock>Sold out</p>", "availability", "contradicted"),
-        (
-            &named,
-            "<p><b class=price>€15.00</b> <b class=price>€15.90</b> <b class=price>€14.50</b>",
-            "price",
-            "ambiguous",
-        ),
+        (&named, "<p>Used €15.00<p class=price>€17.00", "price", "ambiguous"),
     ] {
         let item = item_at("product", URL, &page(declared, &format!("{shown}{BUTTON}")));
         assert_eq!(json!([item[field], item["sources"][field]]), json!([null, reason]), "{item}");

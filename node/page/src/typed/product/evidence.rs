@@ -64,28 +64,30 @@ impl Evidence<'_, '_> {
             return false;
         }
 
-        // A list has buttons too.
-        let has_own_price = likeliest.is_some_and(|(_, probability)| probability > POSSIBLE);
-        if self.prices.in_cards() >= MIN_CARDS && !has_own_price && self.stock.is_none() && !self.shows_code {
+        // A category has buttons too, and a price list has a subheading above each price.
+        let own = likeliest.filter(|(_, probability)| *probability > POSSIBLE).map(|(price, _)| price);
+        let is_in_section = own.is_some_and(|price| {
+            let between = heading.range.end..price.amount.start;
+            let mut others = self.document.shown().headings.iter();
+            others.any(|it| between.contains(&it.range.start) && between.contains(&it.range.end))
+        });
+        let is_category = own.is_none() && self.prices.in_cards() >= MIN_CARDS;
+        let is_price_list = is_in_section && self.prices.all.len() > 1 && self.orders.own().next().is_none();
+        if (is_category || is_price_list) && self.stock.is_none() && !self.shows_code {
             return false;
         }
 
         let mut scale = Scale::new(self.document, "product");
         scale.add(&heading.text);
-        if let Some((price, probability)) = likeliest {
+        if let Some((_, probability)) = likeliest {
             scale.count("odds of price", (8.0 * probability / (1.01 - probability)) as usize);
-            if has_own_price {
-                let gap = price.amount.range.start.abs_diff(heading.range.end);
-                scale.count("nearness of price", 2_048 / (16 + gap));
-                scale.flag("marked price", price.place.marks.price);
-                scale.flag("price in a sentence", price.before.len() + price.after.len() > 24);
-                let between = heading.range.end..price.amount.start;
-                let mut others = self.document.shown().headings.iter();
-                scale.flag(
-                    "price of a section",
-                    others.any(|it| between.contains(&it.range.start) && between.contains(&it.range.end)),
-                );
-            }
+        }
+        if let Some(price) = own {
+            let gap = price.amount.range.start.abs_diff(heading.range.end);
+            scale.count("nearness of price", 2_048 / (16 + gap));
+            scale.flag("marked price", price.place.marks.price);
+            scale.flag("price in a sentence", price.before.len() + price.after.len() > 24);
+            scale.flag("price of a section", is_in_section);
         }
         scale.count("prices in cards", self.prices.in_cards());
         scale.count("other prices", self.prices.all.len() - self.prices.in_cards());

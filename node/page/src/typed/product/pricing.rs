@@ -86,7 +86,8 @@ impl<'p, 'g> Pricing<'p, 'g> {
     /// Whether the price beside the heading replaces the declared one.
     fn yields_to(&self, own: &Own<'_>, prices: &Prices, range: &Range<'_>) -> bool {
         let Some((declared, _)) = self.price else { return true };
-        if own.price.has_value(declared) {
+        // Its cents may stand where they are not recognised.
+        if own.price.has_value(declared) || own.price.has_value(declared.floor()) {
             return false;
         }
         if prices.former(own.price).is_some_and(|former| former.has_value(declared)) {
