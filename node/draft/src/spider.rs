@@ -22,6 +22,7 @@ use super::{
 const OWN_LINKS: [&str; 3] = [":is(h1, h2, h3, h4) a", "a:has(h1, h2, h3, h4)", "a:has(img)"];
 /// Directories that hold all pages of a kind. Any other may be one category of many.
 const KINDS: &str = "p product products item items dp produkt produit producto job jobs event events";
+const BELOW_FRONT_PAGE: &str = "^https?://[^/]+/.";
 const MAX_SHOWN: usize = 160;
 
 /// A rule file, and what it gives.
@@ -138,8 +139,8 @@ fn complete(rule: &mut Rule, pages: &[Page<'_>], has_examples: bool) {
     if rule.is_listing {
         use_own_link(rule, page, has_examples);
         // The front page shows a few of a category's entries in the same blocks, which would pass for all of them.
-        if rule.when.is_none() && page.url.path() != "/" && page.format() == Format::Html {
-            rule.when = Some(format!("page_url != \"{}/\"", page.url.origin().ascii_serialization()));
+        if page.url.path() != "/" && page.format() == Format::Html {
+            rule.url = Some(BELOW_FRONT_PAGE.to_owned());
         }
     } else {
         if rule.each.is_none() {

@@ -240,6 +240,15 @@ fn a_list_with_its_own_order_button_is_no_product() {
 }
 
 #[test]
+fn a_product_without_a_price_is_known_by_its_code() {
+    let page = format!(
+        "<div><h1 class=product_title>Well pump</h1><p class=price></p><p>SKU: <b class=sku>WP-40</b></div>{}",
+        cards(false)
+    );
+    assert_has("product", &page, json!({"name": "Well pump", "sku": "WP-40", "price": null}));
+}
+
+#[test]
 fn a_recipe_keeps_its_units_its_order_and_its_times() {
     let step = |at: u32, text: &str| json!({"@type": "HowToStep", "position": at, "text": text});
     let recipe = |more: Value, shown: &str| {

@@ -77,6 +77,11 @@ impl Evidence<'_, '_> {
             return false;
         }
 
+        // A product that has no price yet has no button either, and few such pages were there to fit on.
+        if own.is_none() && self.shows_code && class_words(heading.node).any(|word| word == "product") {
+            return true;
+        }
+
         let mut scale = Scale::new(self.document, "product");
         scale.add(&heading.text);
         if let Some((_, probability)) = likeliest {
