@@ -72,6 +72,7 @@ pub(super) fn render_start(view: &View<'_>, bytes: usize) -> String {
         writer.separate(Gap::at(node));
         // An empty cell keeps its place.
         if matches!((edge, name), (Edge::Open(_), "td" | "th"))
+            && node != view.root
             && node.prev_siblings().any(|it| it.value().is_element())
         {
             writer.tabs += 1;
