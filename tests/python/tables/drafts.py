@@ -167,5 +167,5 @@ def test_a_draft_for_a_category_takes_no_selection_on_the_front_page_for_the_who
     site = shop()
     site.routes["/"] = html(f"<h1>Shop</h1>{tiles([1, 2, 3])}{links('/shop/aisle/1/')}")
     rules = write_file("rules.yaml", dolomedes("rules", "init", site.url("/shop/aisle/1/"), *LOCAL).finish().stdout)
-    Crawl(site.url("/shop/aisle/1/"), "--rules", rules).start().finish()
-    contains(Crawl(site.url(), "--rules", rules).start().finish(3).stderr, "has matched no page")
+    Crawl(site.url("/shop/aisle/1/"), "--rules", rules).start("--strict").finish()
+    contains(Crawl(site.url(), "--rules", rules).start("--strict").finish(3).stderr, "has matched no page")
