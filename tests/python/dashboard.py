@@ -87,7 +87,7 @@ def view_as_reader(browser: Browser, title: str) -> None:
     browser.expect(".top", "3 nodes healthy")
     browser.review("cluster")
     browser.click("a[href='#/jobs/shop']")
-    browser.expect(card("Verdict"), "None yet")
+    browser.expect(card("Verdict"), "so far")
     browser.click("a[href='#/jobs/shop/activity']")
     for name, text in [
         ("Recent pages", title),
@@ -115,7 +115,8 @@ def steer_through_failover(browser: Browser, title: str) -> None:
     browser.click("[data-action=pause]")
     browser.expect(".title .badge", "paused")
     browser.click("[data-action=resume]")
-    browser.expect(".title .badge", "running")
+    browser.expect(".title .badge", "site failing")
+    browser.expect(".problems", "closed.test")
     print("kill the leader", flush=True)
     browser.expect(".alerts", "Degraded")
     browser.expect(card("Nodes"), "no answer")

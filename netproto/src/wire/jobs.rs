@@ -90,7 +90,7 @@ impl Client {
 
     /// Deletes a job and its records on the nodes; returns whether it existed.
     pub async fn delete_job(&self, name: &str) -> Result<bool, ClientError> {
-        let request = DeleteJobRequest { name: name.to_owned() };
+        let request = DeleteJobRequest { name: name.to_owned(), ..Default::default() };
         let reply =
             self.jobs(request, |mut client, request| async move { client.delete_job(request).await }).await?;
         Ok(reply.deleted)

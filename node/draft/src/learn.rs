@@ -2,7 +2,7 @@
 
 use dolomedes_document::url::AsWritten as _;
 use dolomedes_page::{
-    convert::{Locale, Type},
+    convert::{self, Locale, Type},
     document::Page,
     values::collapse_whitespace,
 };
@@ -75,8 +75,25 @@ fn readings(name: &str, example: &str, page: &Page<'_>, language: Option<&str>) 
             all.push(Reading { value: Value::clone(&value), kind: Some(kind), locale });
         }
     }
+    if names_amount(name) || convert::is_money(example) {
+        all.extend(amounts(example, language));
+    }
     let text = Reading { value: collapse_whitespace(example).into(), kind: None, locale: None };
     all.insert(if is_code(name, example) { 0 } else { all.len() }, text);
+    all
+}
+
+/// The readings of an amount that is typed as the page shows it, such as `1.299,00 €`.
+fn amounts(example: &str, language: Option<&str>) -> Vec<Reading> {
+    // If nothing else decides, three digits after a single separator are thousands.
+    let last_resort = if example.contains('.') { "de" } else { "en" };
+    let mut all = Vec::new();
+    for tag in language.into_iter().map(Some).chain([None, Some(last_resort)]) {
+        let Ok(locale) = tag.map(Locale::parse).transpose() else { continue };
+        if let Some(value) = convert::number(example, locale) {
+            all.push(Reading { value, kind: Some(("number", Type::Number)), locale: tag.map(str::to_owned) });
+        }
+    }
     all
 }
 
@@ -141,10 +158,12 @@ struct Found {
 }
 
 /// A rule whose fields have the values of `examples` on `page`. It avoids what is struck out on the `others`.
+/// `is_list` says whether they are of one entry in a list, if that is known.
 pub(super) fn from_examples(
     page: &Page<'_>,
     examples: &[(String, String)],
     others: &[Page<'_>],
+    is_list: Option<bool>,
 ) -> Result<Rule, String> {
     let language =
         with_root(page, |document, root| super::css::language(document.as_html(&root)?).map(str::to_owned));
@@ -169,7 +188,7 @@ pub(super) fn from_examples(
             || selector.contains("h1")
             || found.rank == Rank::Label && !selector.contains("//td[") && !follows_example
     };
-    let may_be_list = !single.iter().flatten().any(is_of_page);
+    let may_be_list = is_list.unwrap_or_else(|| !single.iter().flatten().any(is_of_page));
     match may_be_list.then(|| list(page, &wanted)).flatten() {
         Some((each, found)) => {
             rule.each = Some(each);

@@ -2,9 +2,11 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod amend;
 mod blocks;
 mod candidates;
 mod css;
+mod fallback;
 mod json;
 mod key;
 mod learn;
@@ -24,6 +26,8 @@ mod typed;
 mod views;
 
 pub use self::{
+    amend::amend,
+    fallback::keep_old_selectors,
     repair::{Repair, Sample, repair},
     spider::{Draft, Tried},
 };

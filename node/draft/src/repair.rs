@@ -17,6 +17,7 @@ use serde_json::{Map, Value};
 
 use super::{
     candidates::{self, Candidate, Wanted, is_same, names_former},
+    css,
     learn::STRUCK_OUT,
     outline::{quote, split_css},
     own,
@@ -48,12 +49,19 @@ pub struct Sample<'a> {
 pub struct Repair {
     /// The name of the rule.
     pub rule: String,
-    /// The name of the field, or `each` or `follow`.
+    /// The name of the field, or `each`, `follow` or `expect.page`.
     pub field: String,
     /// Otherwise it is left as it was.
     pub repaired: bool,
     /// The evidence, or why there is none.
     pub reason: String,
+}
+
+impl Repair {
+    pub(super) fn new(rule: &Rule, field: &str, outcome: Result<String, String>) -> Self {
+        let (rule, field, repaired) = (rule.name.clone(), field.to_owned(), outcome.is_ok());
+        Self { rule, field, repaired, reason: outcome.unwrap_or_else(|reason| reason) }
+    }
 }
 
 /// The repaired text of a rule file, and what has been done. Needs the same stack as [`dolomedes_rules::extract`].
@@ -69,40 +77,82 @@ pub fn repair(text: &str, samples: &[Sample<'_>]) -> Result<(String, Vec<Repair>
         if samples.is_empty() {
             continue;
         }
-        let mut settings = String::new();
-        for key in ["locale", "namespaces", "read", "unzip"] {
-            settings.extend(
-                yaml.get(key).or(file.get(key)).map(|value| format!("{key}: {}, ", flow(&value.json()))),
-            );
-        }
+        let pages = Vec::from_iter(samples.iter().map(|sample| sample.page));
+        let settings = settings_of(&file, yaml);
         let mut learner = Learner { rule, yaml, settings, each: yaml.get("each").map(keys_of), samples };
+        let mut learnt = Vec::new();
         for (field, outcome) in learner.run() {
             let path = if field.is_none() { vec!["each"] } else { vec!["fields", field.unwrap_or_default()] };
             let outcome = outcome.and_then(|(keys, evidence)| {
-                let edited = rewrite::replace(&repaired, position, &path, &format!("{{{keys}}}"));
-                repaired = edited
-                    .filter(|text| RuleSet::parse(text).is_ok())
-                    .ok_or(format!("write {{{keys}}} there by hand"))?;
+                write(&mut repaired, position, &path, &keys)?;
+                learnt.push(keys);
                 Ok(evidence)
             });
-            let field = field.unwrap_or("each").to_owned();
-            results.push(Repair {
-                rule: rule.name.clone(),
-                field,
-                repaired: outcome.is_ok(),
-                reason: outcome.unwrap_or_else(|it| it),
-            });
+            results.push(Repair::new(rule, field.unwrap_or("each"), outcome));
         }
+        results.extend(widen_marks(&mut repaired, (position, rule, yaml), &learnt, &pages));
         if learner.has_lost_links() {
             let reason = "it selects no link on these pages; check it by hand".to_owned();
-            results.push(Repair { rule: rule.name.clone(), field: "follow".into(), repaired: false, reason });
+            results.push(Repair::new(rule, "follow", Err(reason)));
         }
     }
     Ok((repaired, results))
 }
 
+/// The keys of a rule and its file that a [`Trial`] of its selectors needs.
+pub(super) fn settings_of(file: &Yaml, rule: &Yaml) -> String {
+    let mut settings = String::new();
+    for key in ["locale", "namespaces", "read", "unzip"] {
+        settings
+            .extend(rule.get(key).or(file.get(key)).map(|value| format!("{key}: {}, ", flow(&value.json()))));
+    }
+    settings
+}
+
+/// Replaces the mapping at `path` in the rule at `position`, unless that would spoil the file.
+pub(super) fn write(text: &mut String, position: usize, path: &[&str], keys: &str) -> Result<(), String> {
+    match rewrite::replace(text, position, path, &format!("{{{keys}}}")) {
+        Some(edited) if RuleSet::parse(&edited).is_ok() => *text = edited,
+        _ => return Err(format!("write {{{keys}}} there by hand")),
+    }
+    Ok(())
+}
+
+/// If `expect.page` takes all these pages for error pages, it also gets a selector that was `learnt` from them.
+pub(super) fn widen_marks(
+    text: &mut String,
+    (position, rule, yaml): (usize, &Rule, &Yaml),
+    learnt: &[String],
+    pages: &[Page<'_>],
+) -> Option<Repair> {
+    let marks = yaml.get("expect")?.get("page")?.json();
+    let old = marks["css"].as_str().filter(|_| marks.as_object().is_some_and(|keys| keys.len() == 1))?;
+    let selects = |css: &str, page: &Page<'_>| {
+        let found = with_root(page, |document, root| {
+            document.as_html(&root).is_some_and(|root| !css::select(document, root, css).is_empty())
+        });
+        found == Some(true)
+    };
+    if pages.iter().any(|page| selects(old, page)) {
+        return None;
+    }
+
+    // An error page has a heading too.
+    let mut selectors = learnt.iter().filter_map(|keys| Some(split_css(keys)?.0));
+    let outcome = match selectors
+        .find(|css| !css.contains("h1") && pages.iter().all(|page| selects(css, page)))
+    {
+        Some(new) => {
+            write(text, position, &["expect", "page"], &format!("css: {}", quote(&format!("{old}, {new}"))))
+                .map(|()| "it now also accepts the new design".to_owned())
+        }
+        None => Err("it selects nothing on these pages, so they give no items; change it by hand".to_owned()),
+    };
+    Some(Repair::new(rule, "expect.page", outcome))
+}
+
 /// The entries of a mapping, or of a list of fallbacks.
-fn keys_of(yaml: &Yaml) -> String {
+pub(super) fn keys_of(yaml: &Yaml) -> String {
     if yaml.is_list() {
         return format!("first-of: {}", yaml.json());
     }

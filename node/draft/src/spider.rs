@@ -69,7 +69,7 @@ impl Draft {
     pub fn new(page: &Page<'_>, examples: &[(String, String)], others: &[Page<'_>]) -> Result<Self, String> {
         let mut rules = match examples {
             [] => super::from_structure(page)?,
-            _ => vec![learn::from_examples(page, examples, others)?],
+            _ => vec![learn::from_examples(page, examples, others, None)?],
         };
         // A list beside the page's own subject, such as related products, is no listing.
         let is_listing = rules.iter().all(|rule| rule.each.is_some());

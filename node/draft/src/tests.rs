@@ -383,3 +383,90 @@ fn many_bare_links_do_not_outweigh_a_short_list() {
         5
     );
 }
+
+fn examples(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+    pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect()
+}
+
+#[test]
+fn an_amount_that_is_typed_as_the_page_shows_it_is_a_number() {
+    for (lang, name, shown, expected) in [
+        ("en", "price", "$19.99", json!(19.99)),
+        ("en", "price", "$1,299", json!(1299)),
+        ("de", "preis", "1.299,00 €", json!(1299)),
+        ("de", "price", "1.299", json!(1299)),
+        ("fr", "total", "1 299,50 €", json!(1299.5)),
+        ("", "shipping", "EUR 4,90", json!(4.9)),
+        ("", "price", "1.299 €", json!(1299)),
+        ("en", "price", "On request", json!("On request")),
+        ("en", "size", "42 XL", json!("42 XL")),
+    ] {
+        let page = format!("<html lang='{lang}'><h1>Desk</h1><p class=value>{shown}</p>");
+        let draft = drafted_from(HTML, &page, &examples(&[("name", "Desk"), (name, shown)])).unwrap();
+        let items = run(&draft.text, HTML, page.as_bytes()).items;
+        assert_eq!(json!(items[0].data)[name], expected, "{}", draft.text);
+    }
+}
+
+fn amended(rules: &str, body: &str, given: &[(&str, &str)]) -> (String, Vec<(String, bool)>) {
+    let url = "https://shop.example/catalogue/".parse().unwrap();
+    let content_type = ContentType::parse(HTML);
+    let page = Page { url: &url, content_type: content_type.as_ref(), body: body.as_bytes() };
+    let (text, results) = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(8 << 20);
+        thread
+            .spawn_scoped(scope, || crate::amend(rules, &page, &examples(given)))
+            .unwrap()
+            .join()
+            .unwrap()
+            .unwrap()
+    });
+    (text, results.into_iter().map(|it| (it.field, it.repaired)).collect())
+}
+
+fn data(rules: &str, body: &str) -> Value {
+    run(rules, HTML, body.as_bytes()).items.iter().map(|item| json!(item.data)).collect()
+}
+
+#[test]
+fn examples_change_only_the_selectors_of_an_existing_rule() {
+    let rules = "rules:
+  - {name: link, fields: {price: {css: i}}, match: {url: /other/}}
+  - name: desk  # Mine.
+    key: [code]
+    expect: {page: {css: .old}}
+    fields:
+      code: {css: .code, required: true}
+      price: {css: b, type: number}
+      colour: {css: .colour}
+";
+    let page = "<h1>Desk</h1><p class=number>123</p><p class=amount>$19.99</p><p class=maker>Acme</p>";
+    let (text, results) = amended(rules, page, &[("code", "123"), ("price", "$19.99"), ("brand", "Acme")]);
+    let expected =
+        [("code", true), ("price", true), ("brand", false), ("colour", false), ("expect.page", true)];
+    assert_eq!(results, expected.map(|(name, is_repaired)| (name.to_owned(), is_repaired)));
+    assert_eq!(data(&text, page), json!([{"code": "123", "price": 19.99, "colour": null}]));
+    for kept in ["name: desk  # Mine.", "key: [code]", "required: true", "{price: {css: i}}"] {
+        assert!(text.contains(kept), "{text}");
+    }
+}
+
+#[test]
+fn a_list_that_two_sites_share_is_repaired_for_one_and_still_reads_the_other() {
+    let rules =
+        "rules: [{name: desk, each: {css: li}, fields: {name: {css: h2}, price: [{css: b}, {css: i}]}}]";
+    let list = |entry: &str| String::from_iter(["A", "B", "C"].map(|name| entry.replace('#', name)));
+    let old = list("<li><h2>Desk #</h2><i>5 for #</i></li>");
+    let new = list("<div class=card><h2>Desk #</h2><p class=amount>5 for #</p></div>");
+    let (text, results) = amended(rules, &new, &[("name", "Desk B"), ("price", "5 for B")]);
+    assert!(results.len() == 3 && results.iter().all(|(_, is_repaired)| *is_repaired), "{results:?}");
+    assert_eq!((data(&text, &new), data(&text, &old)), (data(rules, &old), json!([])));
+
+    assert_eq!(crate::keep_old_selectors(rules, &text, &["other".into()]).unwrap(), text);
+    let shared = crate::keep_old_selectors(rules, &text, &["desk".into()]).unwrap();
+    assert_eq!(
+        (data(&shared, &new), data(&shared, &old)),
+        (data(rules, &old), data(rules, &old)),
+        "{shared}"
+    );
+}

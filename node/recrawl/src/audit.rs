@@ -15,7 +15,7 @@ use crate::{
     checks::{self, MIN_EMPTIED},
     pass::Pass,
     sites::SiteCensus,
-    tally::Tally,
+    tally::{MAX_VANISHED_IDS, Tally},
 };
 
 /// The sites that a verdict names.
@@ -260,7 +260,11 @@ impl<'a> Auditor<'a> {
         }
         let (since_ms, round) =
             next.hold.as_ref().map_or((pass.now_ms, pass.head.round), |hold| (hold.since_ms, hold.round));
-        next.hold = Some(Box::new(Hold { since_ms, round, counts, is_accepted: false }));
+        let vanished = site.tallies.iter().map(|tally| tally.vanished.0).sum();
+        let ids = site.tallies.iter().flat_map(|tally| &tally.vanished_ids).take(MAX_VANISHED_IDS);
+        let vanished_ids = ids.map(|id| format!("{id:032x}")).collect();
+        next.hold =
+            Some(Box::new(Hold { since_ms, round, counts, vanished, vanished_ids, is_accepted: false }));
         (next, findings)
     }
 

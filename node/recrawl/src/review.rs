@@ -22,6 +22,7 @@ use crate::{
     fate,
     item::{Fate, Hold, best, is_unwritten},
     pass::Pass,
+    tally::MAX_VANISHED_IDS,
     tally::RuleRound,
 };
 
@@ -170,6 +171,9 @@ impl<'a> Review<'a> {
                 tally.unconfirmed += u64::from(is_unconfirmed);
                 if has_vanished {
                     count_example(&mut tally.vanished, 1, url);
+                    if tally.vanished_ids.len() < MAX_VANISHED_IDS {
+                        tally.vanished_ids.push(entry.key.into());
+                    }
                     tally.unlisted += u64::from(has_page);
                 }
             });

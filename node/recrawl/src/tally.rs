@@ -10,6 +10,8 @@ use crate::contents::RuleContents;
 
 /// The currencies that are told apart.
 const MAX_CURRENCIES: usize = 8;
+/// The publication stores them for each site that is held.
+pub(crate) const MAX_VANISHED_IDS: usize = 25;
 
 /// The results of one rule.
 #[derive(Clone, Default)]
@@ -27,6 +29,8 @@ pub(crate) struct Tally {
     pub kept: u64,
     /// Those that have vanished from the site, and the URL of one.
     pub vanished: (u64, String),
+    /// The ids of the first [`MAX_VANISHED_IDS`] of them.
+    pub vanished_ids: Vec<u128>,
     /// Those of them whose listing is still there.
     pub unlisted: u64,
     /// Those of them that stay, although their site passes.

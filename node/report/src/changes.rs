@@ -24,7 +24,8 @@ pub struct Round {
     pub has_content: bool,
     /// Their lines.
     pub items: ItemLog,
-    number: u64,
+    /// Counts from 1.
+    pub number: u64,
     start_ms: u64,
     pages: Lines,
 }

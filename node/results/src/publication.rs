@@ -133,7 +133,13 @@ pub struct Hold {
     pub round: u64,
     /// Those of the round that is held.
     pub counts: Vec<RuleCounts>,
-    /// Whether the user has said that these are right.
+    /// The published rows that it has not found. They get no `gone` lines while it is held.
+    #[serde(default)]
+    pub vanished: u64,
+    /// The ids of some of them.
+    #[serde(default)]
+    pub vanished_ids: Vec<String>,
+    /// Whether the user has said that this round is right.
     pub is_accepted: bool,
 }
 
@@ -181,6 +187,8 @@ pub struct SiteView<'a> {
     pub state: &'static str,
     /// Those that readers see.
     pub rows: u64,
+    /// The round of its last audit, counted from 1.
+    pub round: u64,
     /// RFC 3339.
     pub published_at: String,
     /// RFC 3339.
@@ -253,6 +261,7 @@ impl Publication {
             site: name,
             state: site.state(),
             rows: site.rows,
+            round: site.round + 1,
             published_at: rfc3339(site.published_ms),
             held_since: site.hold.as_ref().map(|hold| rfc3339(hold.since_ms)),
             held_rows: site.hold.as_ref().map(|hold| hold.counts.iter().map(|counts| counts.rows).sum()),

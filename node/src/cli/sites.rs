@@ -77,7 +77,11 @@ pub(super) async fn of_job(client: &Client, name: &str, action: &Action) -> anyh
         return list(&items::publication_of_job(client, name).await?.unwrap_or_default(), action.json);
     }
 
-    let request = v1::RefreshJobRequest { name: name.to_owned(), accept_sites: action.accept.clone() };
+    let request = v1::RefreshJobRequest {
+        name: name.to_owned(),
+        accept_sites: action.accept.clone(),
+        accept_round: None,
+    };
     client.with_members(|to| call!(to, RoundsClient.refresh_job(request.clone()))).await?;
     eprintln!(
         "accepted; the job publishes it without fetching, and `dolomedes job wait {name}` waits for that"
@@ -138,5 +142,10 @@ fn show(log: &ItemLog, wanted: &str, as_json: bool) -> anyhow::Result<Exit> {
         let text = if as_json { serde_json::to_string(&change)? } else { change.to_string() };
         Ok(writeln!(std::io::stdout(), "{text}")?)
     };
-    unless_closed(feed::held(log, name, &mut print)).map(|()| Exit::Done)
+    let shown = feed::held(log, name, &mut print).map(|more| {
+        if more > 0 {
+            eprintln!("{more} more items are gone");
+        }
+    });
+    unless_closed(shown).map(|()| Exit::Done)
 }

@@ -1,14 +1,20 @@
 //! What the dashboard needs from a cluster node or an embedded crawl, and the JSON that it gets.
 
-use dolomedes_crawl::crawl::Task;
+use dolomedes_crawl::{crawl::Task, status::completeness::Omissions};
 use dolomedes_netproto::wire::v1;
 use dolomedes_options::redact;
-use dolomedes_server::{health::problems::describe, jobs::display::state_name};
+use dolomedes_server::{
+    health::{
+        Note,
+        problems::{describe, of_job},
+    },
+    jobs::display::{Times, state_name},
+};
 use http::{HeaderMap, header};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tonic::{Request, Status, metadata::MetadataMap};
 
-use super::merge::Merged;
+use super::{findings::Findings, merge::Merged, standing::Standing};
 
 #[tonic::async_trait]
 pub trait Backend: Send + Sync + 'static {
@@ -59,6 +65,9 @@ pub struct Overview {
     /// Only disables the buttons; the API enforces the role.
     pub(super) read_only: bool,
     pub(super) health: v1::HealthReply,
+    pub(super) is_degraded: bool,
+    /// What `cluster health` prints below its summary.
+    pub(super) notes: Vec<Note>,
     /// `None` while a group is unavailable.
     pub(super) jobs: Option<Vec<JobSummary>>,
 }
@@ -66,37 +75,55 @@ pub struct Overview {
 #[derive(Serialize)]
 pub(super) struct JobSummary {
     name: String,
+    id: String,
     state: &'static str,
     budget_reached: bool,
     seed: Option<String>,
-    max_pages: Option<u64>,
+    options: ShownOptions,
     counts: v1::JobCounts,
+    /// Those of `counts.dead` that only wait, because their host has used up its budget.
+    over_host_budget: u64,
     open_breakers: Vec<v1::OpenBreaker>,
-    problems: Vec<JobProblem>,
+    problems: Vec<String>,
+    #[serde(flatten)]
+    times: Times,
+    #[serde(flatten)]
+    standing: Standing,
 }
 
-#[derive(Serialize)]
-struct JobProblem {
-    kind: String,
-    text: String,
+/// The options that every poll needs.
+#[derive(Default, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct ShownOptions {
+    max_pages: Option<u64>,
+    every: Option<serde_json::Value>,
+    schedule: Option<String>,
+    timezone: Option<String>,
 }
 
 impl JobSummary {
-    /// The job with those of the cluster's `problems` that are its own.
-    pub(super) fn new(job: v1::Job, problems: &[v1::Problem]) -> Self {
-        let own = problems.iter().filter(|problem| problem.job == job.name);
-        let problems = own.map(|it| JobProblem { kind: it.kind.clone(), text: describe(it) }).collect();
+    /// `problems` may include those of other jobs.
+    pub(super) fn new(
+        job: v1::Job,
+        problems: &[v1::Problem],
+        times: Option<&v1::JobTimes>,
+        findings: &Findings,
+    ) -> Self {
+        let problems = of_job(problems, &job);
+        let counts = job.counts.unwrap_or_default();
         Self {
+            standing: Standing::of(&job, &problems, findings),
             state: state_name(&job),
             name: job.name,
+            id: job.id,
             budget_reached: job.budget_reached,
             seed: job.seeds.first().map(|seed| redact::url_and_query(seed)),
-            max_pages: serde_json::from_str::<serde_json::Value>(&job.options)
-                .ok()
-                .and_then(|it| it["max-pages"].as_u64()),
-            counts: job.counts.unwrap_or_default(),
+            options: serde_json::from_str(&job.options).unwrap_or_default(),
+            counts,
+            over_host_budget: findings.over_host_budget.unwrap_or(0).min(counts.dead),
             open_breakers: job.open_breakers,
-            problems,
+            problems: problems.iter().map(describe).collect(),
+            times: times.into(),
         }
     }
 }
@@ -109,6 +136,8 @@ pub struct JobDetail {
     pub(super) activity: Merged,
     #[serde(flatten)]
     pub(super) completeness: v1::ShortfallList,
+    #[serde(flatten)]
+    pub(super) omissions: Omissions,
     pub(super) dead_letters: Vec<DeadLetter>,
     /// Empty for an embedded crawl.
     pub(super) nodes: Vec<JobNode>,

@@ -1,28 +1,39 @@
 //! The dashboard of a cluster node. It calls the node's own gRPC services in process with the browser's token, so
 //! authentication, roles and forwarding are those of any other client.
 
-use std::{num::NonZeroUsize, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    num::NonZeroUsize,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use anyhow::Context as _;
-use dolomedes_crawl::status::activity::now_ms;
+use dolomedes_crawl::status::{activity::now_ms, completeness::Omissions};
 use dolomedes_netproto::{
     call,
     peer::Security,
     wire::{
         ext::{DescribeJobRequest, job_views_client::JobViewsClient},
         v1::{
-            self, jobs_client::JobsClient, monitor_client::MonitorClient, problems_client::ProblemsClient,
-            queues_client::QueuesClient,
+            self, jobs_client::JobsClient, monitor_client::MonitorClient, placement_client::PlacementClient,
+            problems_client::ProblemsClient, queues_client::QueuesClient, times_client::TimesClient,
         },
     },
 };
-use dolomedes_server::{api::Role, health::Monitor, jobs::PREFIX};
+use dolomedes_server::{
+    api::Role,
+    health::{self, DEGRADED, Monitor},
+    jobs::PREFIX,
+};
+use futures_util::{StreamExt as _, stream};
 use lru::LruCache;
 use parking_lot::Mutex;
-use tonic::{Status, service::Routes};
+use tonic::{Response, Status, service::Routes};
 
 use super::{
     backend::{Backend, Caller, DeadLetter, JobDetail, JobNode, JobSummary, Overview},
+    findings::{self, Findings},
     merge,
 };
 
@@ -30,6 +41,7 @@ use super::{
 const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(1_500);
 const CACHED_REPORTS: NonZeroUsize = NonZeroUsize::new(128).unwrap();
 const LOG_LINES: u32 = 20;
+const CONCURRENT_CALLS: usize = 8;
 
 /// The dashboard's view of a cluster.
 pub struct ClusterBackend {
@@ -38,8 +50,9 @@ pub struct ClusterBackend {
     secure: bool,
     /// Acts for every caller, so that none needs a token.
     operator: Option<Caller>,
-    /// The last report by job and node, so that a node's past work stays in the charts while it is down.
+    /// The last report by the id of a job and by node, so that a node's past work stays in the charts while it is down.
     reports: Mutex<LruCache<(String, u64), v1::JobActivityReply>>,
+    findings: Mutex<findings::Cache>,
 }
 
 impl ClusterBackend {
@@ -52,6 +65,7 @@ impl ClusterBackend {
             secure,
             operator: None,
             reports: Mutex::new(LruCache::new(CACHED_REPORTS)),
+            findings: Mutex::default(),
         }
     }
 
@@ -65,6 +79,33 @@ impl ClusterBackend {
             )
         })?;
         Ok(Self { operator: Some(Caller::with_token(&token)?), ..self })
+    }
+
+    async fn optional<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Option<T> {
+        let reply = tokio::time::timeout(self.monitor.extend(OPTIONAL_TIMEOUT), Box::pin(call)).await;
+        Some(reply.ok()?.ok()?.into_inner())
+    }
+
+    /// Asks about the jobs whose findings are due, for as long as a poll can wait.
+    async fn update_findings(&self, caller: &Caller, jobs: &[v1::Job], health: &v1::HealthReply) {
+        let mut calls = Vec::new();
+        for job in self.findings.lock().due(jobs, health, Instant::now()) {
+            let is_open = matches!(job.state(), v1::JobState::Running | v1::JobState::Failed);
+            let request = caller.request(DescribeJobRequest {
+                name: job.name.clone(),
+                with_all_nodes: is_open && job.counts.unwrap_or_default().leased == 0,
+                timeout_ms: OPTIONAL_TIMEOUT.as_millis() as u32 / 2,
+                ..Default::default()
+            });
+            calls.push(async move {
+                let view = self.optional(call!(self.api.clone(), JobViewsClient.describe_job(request))).await;
+                let view = view.unwrap_or_default();
+                let described = view.job.as_ref().unwrap_or(job);
+                self.findings.lock().store(described, health, Findings::of(&view), Instant::now());
+            });
+        }
+        let all = stream::iter(calls).buffer_unordered(CONCURRENT_CALLS).count();
+        let _ = tokio::time::timeout(self.monitor.extend(OPTIONAL_TIMEOUT), all).await;
     }
 }
 
@@ -89,20 +130,40 @@ impl Backend for ClusterBackend {
     async fn overview(&self, caller: &Caller) -> Result<Overview, Status> {
         let health =
             MonitorClient::new(self.api.clone()).health(caller.request(v1::HealthRequest {})).await?;
-        let mut jobs = None;
-        if health.get_ref().ready {
-            let request = caller.request(v1::ListJobsRequest::default());
-            let listed = call!(self.api.clone(), JobsClient.list_jobs(request)).await?.into_inner().jobs;
-            let request = caller.request(v1::ListProblemsRequest {});
-            let asked = call!(self.api.clone(), ProblemsClient.list_problems(request));
-            let problems = match tokio::time::timeout(self.monitor.extend(OPTIONAL_TIMEOUT), asked).await {
-                Ok(Ok(report)) => report.into_inner().problems,
-                _ => Vec::new(),
-            };
-            jobs = Some(listed.into_iter().map(|job| JobSummary::new(job, &problems)).collect());
-        }
         let read_only = health.extensions().get() == Some(&Role::Read);
-        Ok(Overview { embedded: false, read_only, health: health.into_inner(), jobs })
+        let health = health.into_inner();
+        let is_degraded = health.summary.starts_with(DEGRADED);
+        if !health.ready {
+            return Ok(Overview {
+                embedded: false,
+                read_only,
+                health,
+                is_degraded,
+                notes: Vec::new(),
+                jobs: None,
+            });
+        }
+
+        let api = || self.api.clone();
+        let request = caller.request(v1::ListJobsRequest::default());
+        let listed = call!(api(), JobsClient.list_jobs(request)).await?.into_inner().jobs;
+        let (report, placed, times, ()) = tokio::join!(
+            self.optional(call!(api(), ProblemsClient.list_problems(caller.request(Default::default())))),
+            self.optional(call!(api(), PlacementClient.get_placement(caller.request(Default::default())))),
+            self.optional(call!(api(), TimesClient.list_times(caller.request(Default::default())))),
+            self.update_findings(caller, &listed, &health),
+        );
+
+        let (report, times) = (report.unwrap_or_default(), times.unwrap_or_default().jobs);
+        let times = HashMap::<_, _>::from_iter(times.iter().map(|times| (&times.name, times)));
+        let (cache, unknown) = (self.findings.lock(), Findings::default());
+        let mut jobs = Vec::new();
+        for job in listed {
+            let (times, findings) = (times.get(&job.name).copied(), cache.get(&job, &health));
+            jobs.push(JobSummary::new(job, &report.problems, times, findings.unwrap_or(&unknown)));
+        }
+        let notes = health::notes(&health, &report, placed.as_ref(), 0);
+        Ok(Overview { embedded: false, read_only, health, is_degraded, notes, jobs: Some(jobs) })
     }
 
     async fn job(&self, caller: &Caller, name: &str) -> Result<JobDetail, Status> {
@@ -116,13 +177,16 @@ impl Backend for ClusterBackend {
         });
         let asked_at = now_ms();
         let view = call!(self.api.clone(), JobViewsClient.describe_job(request)).await?.into_inner();
+        let findings = Findings::of(&view);
+        let job = view.job.unwrap_or_default();
+        self.findings.lock().store(&job, &self.monitor.current(), findings.clone(), Instant::now());
 
         let mut nodes = Vec::new();
         let mut reports = Vec::new();
         let mut cache = self.reports.lock();
         for node in view.nodes {
             nodes.push(JobNode { id: node.id, status: node.status, reporting: node.activity.is_some() });
-            let cached = cache.get_or_insert_mut((name.to_owned(), node.id), Default::default);
+            let cached = cache.get_or_insert_mut((format!("{name} {}", job.id), node.id), Default::default);
             if let Some(report) = node.activity {
                 // A report has been made at some time during the call.
                 let made_at = report.now_ms.max(asked_at).min(now_ms());
@@ -134,9 +198,10 @@ impl Backend for ClusterBackend {
         let dead =
             view.dead_letters.into_iter().map(|it| DeadLetter::new(&it.payload, it.reason, it.attempts));
         Ok(JobDetail {
-            summary: JobSummary::new(view.job.unwrap_or_default(), &view.problems),
+            summary: JobSummary::new(job, &view.problems, view.times.as_ref(), &findings),
             activity: merge::merge(reports, asked_at),
             completeness: view.completeness.unwrap_or_default(),
+            omissions: Omissions { not_followed: view.not_followed, not_offered: view.not_offered },
             dead_letters: dead.collect(),
             nodes,
         })

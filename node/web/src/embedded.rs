@@ -17,7 +17,7 @@ use dolomedes_raft::{
 };
 use dolomedes_server::{
     api::{self, describe::DEAD_LETTERS},
-    health::{self, DISK_STALLED, STARTING, StallDetector},
+    health::{self, DISK_STALLED, STARTING, StallDetector, problems::SITE},
     rpc::read,
 };
 use tokio::sync::watch;
@@ -25,6 +25,7 @@ use tonic::Status;
 
 use super::{
     backend::{Backend, Caller, DeadLetter, JobDetail, JobSummary, Overview},
+    findings::Findings,
     merge::merge,
 };
 
@@ -98,12 +99,13 @@ impl Backend for CrawlBackend {
     }
 
     async fn overview(&self, _: &Caller) -> Result<Overview, Status> {
-        let jobs = Some(vec![JobSummary::new(self.only_job().await?, &[])]);
-        Ok(Overview { embedded: true, read_only: false, health: self.health(), jobs })
+        let jobs = Some(vec![JobSummary::new(self.only_job().await?, &[], None, &Findings::default())]);
+        let (health, notes) = (self.health(), Vec::new());
+        Ok(Overview { embedded: true, read_only: false, health, is_degraded: false, notes, jobs })
     }
 
     async fn job(&self, _: &Caller, name: &str) -> Result<JobDetail, Status> {
-        let summary = JobSummary::new(self.find(name).await?, &[]);
+        let job = self.find(name).await?;
         let (group, queue) = self.frontier()?;
         let dead = read(&group, move |state| state.dead_letters(queue, None, DEAD_LETTERS as usize)).await?;
         let dead =
@@ -111,7 +113,27 @@ impl Backend for CrawlBackend {
         let activity = merge(vec![activity::report(&self.watch)], activity::now_ms());
         let completeness =
             completeness::of(read(&group, move |state| state.account(queue)).await?, Progress::Going);
-        Ok(JobDetail { summary, activity, completeness, dead_letters: dead.collect(), nodes: Vec::new() })
+
+        let findings = Findings {
+            completeness: Some(completeness.clone()),
+            over_host_budget: Some(read(&group, move |state| state.over_key_budget(queue)).await?),
+            blocked: job.open_breakers.first().cloned(),
+            ..Findings::default()
+        };
+        let failing = self.watch.failing_hosts().map(|cause| v1::Problem {
+            kind: SITE.to_owned(),
+            job: job.name.clone(),
+            cause,
+            ..Default::default()
+        });
+        Ok(JobDetail {
+            summary: JobSummary::new(job, failing.as_slice(), None, &findings),
+            activity,
+            completeness,
+            omissions: Default::default(),
+            dead_letters: dead.collect(),
+            nodes: Vec::new(),
+        })
     }
 
     async fn set_paused(&self, _: &Caller, name: &str, paused: bool) -> Result<(), Status> {

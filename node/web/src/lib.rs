@@ -5,6 +5,7 @@
 mod backend;
 mod cluster;
 mod embedded;
+mod findings;
 mod guard;
 mod listener;
 mod merge;
@@ -12,6 +13,7 @@ mod owner;
 mod relay;
 mod rest;
 mod routes;
+mod standing;
 
 use std::{
     path::PathBuf,

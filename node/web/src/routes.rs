@@ -33,12 +33,12 @@ macro_rules! assets {
 /// Path and content.
 const ASSETS: &[(&str, &str)] = assets! {
     "index.html" "style.css" "icon.svg" "app.js" "chart.js" "dom.js" "job.js" "overview.js" "widgets.js"
-    "run/api.js" "run/causes.js" "run/controls.js" "run/create.js" "run/download.js" "run/editor.js"
-    "run/home.js" "run/jobs.js" "run/items.js" "run/options.js" "run/record.js" "run/results.js"
-    "run/rounds.js" "run/route.js" "run/rules.js" "run/settings.js" "run/style.css" "run/views.js"
-    "run/why.js" "run/exclusions.js" "run/refusals.js" "run/schedule.js"
-    "result/changes.js" "result/current.js" "result/shortfalls.js" "result/snapshot.js" "result/summary.js"
-    "result/view.js"
+    "run/api.js" "run/causes.js" "run/controls.js" "run/create.js" "run/download.js" "run/drafts.js" "run/edit.js"
+    "run/editor.js" "run/exclusions.js" "run/home.js" "run/items.js" "run/jobs.js" "run/options.js"
+    "run/record.js" "run/refusals.js" "run/remedies.js" "run/results.js" "run/rounds.js" "run/route.js"
+    "run/rules.js" "run/schedule.js" "run/settings.js" "run/style.css" "run/views.js" "run/why.js"
+    "result/changes.js" "result/current.js" "result/history.js" "result/shortfalls.js" "result/sites.js"
+    "result/snapshot.js" "result/summary.js" "result/view.js"
 };
 const HEADERS: [(&str, &str); 6] = [
     (

@@ -44,7 +44,7 @@ use crate::{
         s6_compare::keys::DeferredClaim,
         s7_commit::{CommittedBatch, Finished, finisher::Finisher, record::Visited},
     },
-    status::{summary::End, watch::Watch},
+    status::{activity, summary::End, watch::Watch},
 };
 
 /// A longer pause that a host has asked for gets a warning.
@@ -374,6 +374,7 @@ impl Run {
                     self.driver.scheduler.postpone_robots(host, wait_ms, now);
                     return Ok(());
                 }
+                self.driver.watch.failing.lock().on_robots(&key, fetched.result, activity::now_ms());
                 self.driver.scheduler.handle_robots_answer(host, fetched.answer);
                 if !sitemaps.is_empty() {
                     self.sitemaps.insert(key, sitemaps);
@@ -410,9 +411,12 @@ impl Run {
                     scheduler.handle_result(host, visited.host, now)
                 };
                 let is_fast = scheduler.is_fast(host);
+                let hold_ms = after.pace.as_ref().map_or(0, |pace| pace.hold_ms);
+                if let Some(result) = visited.host {
+                    self.driver.watch.failing.lock().on_page(&lease.key, result, hold_ms, activity::now_ms());
+                }
                 if let Some(FetchResult::Response { status: status @ (429 | 503), .. }) = visited.host
-                    && let Some(hold_ms) =
-                        after.pace.as_ref().map(|pace| pace.hold_ms).filter(|ms| *ms > LONG_WAIT_MS)
+                    && hold_ms > LONG_WAIT_MS
                 {
                     self.warn_of_wait(&lease.key, &format!("answered {status}"), hold_ms, now);
                 }

@@ -6,6 +6,7 @@ pub mod budget;
 pub mod completeness;
 pub(crate) mod control;
 mod dead_seeds;
+mod failing;
 pub mod faults;
 pub(crate) mod log;
 pub(crate) mod reporter;

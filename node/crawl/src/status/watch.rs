@@ -16,8 +16,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{
-    activity::Activity, completeness::Omissions, control::Control, dead_seeds::DeadSeeds, faults::Faults,
-    log::JobLog, stats::Stats,
+    activity::{self, Activity},
+    completeness::Omissions,
+    control::Control,
+    dead_seeds::DeadSeeds,
+    failing::FailingHosts,
+    faults::Faults,
+    log::JobLog,
+    stats::Stats,
 };
 use crate::{
     model::bottleneck::Bottleneck,
@@ -41,6 +47,7 @@ pub struct Watch {
     pub(crate) dead_seeds: DeadSeeds,
     address_limit: Arc<OnceLock<AddressLimit>>,
     pub(crate) blocked: Mutex<BTreeMap<String, BlockedHost>>,
+    pub(crate) failing: Mutex<FailingHosts>,
     resumed: OnceLock<Counters>,
     resumed_set: Notify,
     activity: Arc<Activity>,
@@ -131,6 +138,11 @@ impl Watch {
         }
         tracing::warn!(job, "{text}");
         self.log.say(at_ms, text);
+    }
+
+    /// One line about the hosts whose requests keep failing, if there are any.
+    pub fn failing_hosts(&self) -> Option<String> {
+        self.failing.lock().describe(activity::now_ms())
     }
 
     /// One of this run's warnings about seeds.

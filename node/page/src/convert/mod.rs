@@ -119,6 +119,20 @@ impl Conversion {
     }
 }
 
+/// The number in a text, as `type: number` reads it.
+pub fn number(text: &str, locale: Option<Locale>) -> Option<Value> {
+    if text.len() > MAX_TEXT {
+        return None;
+    }
+    number::parse(&to_ascii(text), locale).ok()
+}
+
+/// Whether a text has nothing but digits, their separators and a currency.
+pub fn is_money(text: &str) -> bool {
+    let rest = text.trim_matches(|c: char| c.is_numeric() || c.is_whitespace() || ".,'-".contains(c));
+    Currency::parse(rest).is_some_and(|currency| currency.is_certain)
+}
+
 /// A date in metadata, where numeric dates have no known order.
 pub fn date(text: &str) -> Option<String> {
     Some(text.trim())

@@ -79,7 +79,7 @@ impl Entry {
         Ok(differs.then_some(new))
     }
 
-    fn new(item: Item<'_>) -> serde_json::Result<Self> {
+    pub(super) fn new(item: Item<'_>) -> serde_json::Result<Self> {
         let data = item.fields()?;
         Ok(Self {
             site: crate::publication::site_of(&item.url).to_owned(),

@@ -8,6 +8,8 @@ mod subject;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use dolomedes_netproto::wire::v1::ReadChangesRequest;
 
 use self::compare::{Deltas, Stages};
@@ -112,18 +114,42 @@ fn is_wanted(wanted: &ReadChangesRequest, Entry { difference, site, .. }: &Entry
     (wanted.site.is_empty() || wanted.site == *site)
         && (wanted.rule.is_empty() || difference.rule.as_ref() == Some(&wanted.rule))
         && (wanted.field.is_empty() || has_field)
+        && (wanted.change.is_empty() || wanted.change == difference.change.as_str())
 }
 
 type Visit<'v> = &'v mut dyn FnMut(Difference) -> anyhow::Result<()>;
 
-/// Visits the items of a site whose lines that wait for an audit, or have failed one, differ from the published rows.
-pub fn held(log: &ItemLog, site: &str, visit: Visit<'_>) -> anyhow::Result<()> {
+/// Visits the items of a site whose lines that wait for an audit, or have failed one, differ from the published rows, and
+/// then some of those that have vanished. Returns how many more have.
+pub fn held(log: &ItemLog, site: &str, visit: Visit<'_>) -> anyhow::Result<u64> {
     let mut of_line = |place, item: &Item<'_>, _| {
         let is_visible = log.standing(place, item).is_visible();
         let counts = site_of(&item.url) == site && (is_visible || place >= log.earlier_bytes);
         counts.then_some(u64::from(!is_visible))
     };
-    visit_all(log, Stages { only: None, of_line: &mut of_line, drops_earlier: true, is_pruned: false }, visit)
+    visit_all(
+        log,
+        Stages { only: None, of_line: &mut of_line, drops_earlier: true, is_pruned: false },
+        visit,
+    )?;
+
+    let hold = log.publication.as_ref().and_then(|it| it.sites.get(site)?.hold.as_deref());
+    let Some(hold) = hold.filter(|hold| hold.vanished > 0) else { return Ok(0) };
+    let mut latest = BTreeMap::new();
+    let mut reader = log.lines.from(0);
+    while let Some(line) = reader.next_line()? {
+        let item = line.item()?;
+        if hold.vanished_ids.iter().any(|id| *id == item.id) && log.standing(line.place, &item).is_visible() {
+            let rank = log.event(line.place, &item, line.place).rank;
+            let known = latest.entry(item.id.to_string()).or_insert((rank, item.is_gone()));
+            *known = (rank, item.is_gone()).max(*known);
+        }
+    }
+    for (rank, _) in latest.into_values().filter(|(_, is_gone)| !is_gone) {
+        let last = Entry::new(Item::parse(&log.lines.text_at(rank.place())?)?)?;
+        visit(Difference { change: Change::Gone, ..last.difference })?;
+    }
+    Ok(hold.vanished.saturating_sub(hold.vanished_ids.len() as u64))
 }
 
 /// Visits the items that differ from their state at a time. It is for a round from before the timeline.

@@ -17,7 +17,10 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Response, Status, service::Routes};
 
-use crate::supervisor::{SLEEPING, WAITING};
+use crate::{
+    health::problems::of_job,
+    supervisor::{SLEEPING, WAITING},
+};
 
 /// Dead letters in a view.
 pub const DEAD_LETTERS: u32 = 50;
@@ -60,8 +63,7 @@ pub(super) async fn assemble(
         detail("the failed URLs", has_dead && request.with_activity, deadline, dead),
     );
 
-    let mut problems_of_job = problems.0.unwrap_or_default().problems;
-    problems_of_job.retain(|problem| problem.job == job.name);
+    let problems_of_job = of_job(&problems.0.unwrap_or_default().problems, &job);
     let over_host_budget = match round {
         (Some(round), _) => round.over_host_budget,
         (None, None) => Some(0),

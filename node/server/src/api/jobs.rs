@@ -40,6 +40,7 @@ use crate::{
     jobs::{
         Spec,
         frontiers::settle,
+        public_id,
         spec::{PREFIX, check_name, newest_option},
     },
     results::export,
@@ -409,8 +410,12 @@ pub fn describe(group: u32, info: QueueInfo, spec: Option<&Bytes>) -> v1::Job {
         QueueState::Finished | QueueState::BudgetReached => v1::JobState::Finished,
     };
     let counters = info.counters;
-    let spec = spec.and_then(|spec| Spec::read(spec).ok()).map(Spec::redacted);
+    let spec = spec.and_then(|spec| Spec::read(spec).ok());
+    let revision = spec.as_ref().map_or_default(Spec::revision);
+    let spec = spec.map(Spec::redacted);
     v1::Job {
+        id: public_id((group, info.id)),
+        revision,
         name: info.name.trim_prefix(PREFIX).to_owned(),
         state: state as i32,
         budget_reached: info.state == QueueState::BudgetReached,

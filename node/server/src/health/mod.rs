@@ -6,6 +6,8 @@
 
 mod assess;
 pub(crate) mod links;
+mod notes;
+pub mod placement;
 pub mod problems;
 mod stall;
 pub mod tolerance;
@@ -37,6 +39,7 @@ use tonic::{Code, Status, transport::Channel};
 use self::assess::{Assessor, Probe, Round};
 pub use self::{
     assess::{DEGRADED, DISK_STALLED, NO_QUORUM, STARTING},
+    notes::{Note, notes},
     stall::StallDetector,
 };
 

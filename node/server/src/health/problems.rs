@@ -36,6 +36,8 @@ pub const FETCH: &str = "fetch";
 pub const CLIENTS: &str = "clients";
 /// A job cannot read or write its stream.
 pub const STREAM: &str = "stream";
+/// The requests to a site keep failing.
+pub const SITE: &str = "site";
 
 /// Problems in one report.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
@@ -141,6 +143,18 @@ pub(crate) fn skew(offsets: &[(i64, u64)]) -> Option<v1::Problem> {
     })
 }
 
+/// The problems of one job. Once it has stopped, its verdict says what the failures of a site have cost.
+pub fn of_job(problems: &[v1::Problem], job: &v1::Job) -> Vec<v1::Problem> {
+    let is_running = job.state() == v1::JobState::Running;
+    let is_own = |problem: &&v1::Problem| problem.job == job.name && (is_running || problem.kind != SITE);
+    problems.iter().filter(is_own).cloned().collect()
+}
+
+/// Whether a problem says something about the cluster, and not only about the sites that a job crawls.
+pub fn concerns_cluster(problem: &v1::Problem) -> bool {
+    problem.kind != NO_SEED && problem.kind != SITE
+}
+
 /// One line about a problem, without the name of its job.
 pub fn describe(problem: &v1::Problem) -> String {
     let v1::Problem { kind, sink, records, cause, .. } = problem;
@@ -160,6 +174,7 @@ pub fn describe(problem: &v1::Problem) -> String {
         FETCH => "a node fails where others succeed".to_owned(),
         CLIENTS => "clients are refused".to_owned(),
         STREAM => "its stream is held up".to_owned(),
+        SITE => "a site is failing".to_owned(),
         SCHEDULE => "behind schedule".to_owned(),
         other => other.to_owned(),
     };
@@ -167,7 +182,7 @@ pub fn describe(problem: &v1::Problem) -> String {
 }
 
 /// One line about the newest snapshot.
-pub fn describe_snapshots(schedule: v1::SnapshotSchedule) -> String {
+pub(super) fn describe_snapshots(schedule: v1::SnapshotSchedule) -> String {
     let Some(age) = schedule.age_ms else { return "last snapshot: none".to_owned() };
     format!("last snapshot: {} ago", humantime::format_duration(Duration::from_secs(age / 1_000)))
 }

@@ -12,6 +12,15 @@ pub fn failures_tolerated(voters: impl Iterator<Item = u64>, nodes: &[v1::NodeHe
     up.checked_sub(all / 2 + 1)
 }
 
+/// The words for a result of [`failures_tolerated`].
+pub fn describe(failures: usize) -> String {
+    match failures {
+        0 => "survives no failure".to_owned(),
+        1 => "survives 1 failure".to_owned(),
+        failures => format!("survives {failures} failures"),
+    }
+}
+
 /// Names the first group that has fewer voters than it has replicas for, as while a new one is copying it.
 pub(super) fn lack_of_voters(groups: &[v1::GroupHealth], wanted: usize) -> Option<String> {
     let mut short = groups.iter().filter_map(|group| {

@@ -224,9 +224,15 @@ fn edited(old: &Spec, request: &ChangeJobRequest) -> anyhow::Result<Spec> {
 
     for seed in &request.remove_seeds {
         let seed = String::from(resolve::seed(seed)?);
-        spec.seeds.retain(|known| *known != seed && redact::url(known) != seed);
+        let is_named =
+            |known: &str| [known, &redact::url(known), &redact::url_and_query(known)].contains(&&*seed);
+        spec.seeds.retain(|known| !is_named(known));
     }
     exclude_seeds(&mut spec, old)?;
+    ensure!(
+        !request.seeds.iter().any(|seed| seed.contains(redact::MASK)),
+        "a new seed contains REDACTED, which only hides a secret in the output; give the real value"
+    );
     if !request.seeds.is_empty() {
         spec.seeds.extend(without(&resolve::seeds(&request.seeds)?, &spec.seeds));
     }

@@ -35,6 +35,11 @@ pub use self::{
 /// A job's group and queue id. The pair is never reused.
 pub(crate) type JobId = (u32, QueueId);
 
+/// The form in which clients get it.
+pub(crate) fn public_id((group, queue): JobId) -> String {
+    format!("{group}-{queue}")
+}
+
 /// All that one node has fetched for a job: its output files and its spool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Part {

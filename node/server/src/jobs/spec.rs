@@ -107,6 +107,14 @@ impl Spec {
         Ok(serde_json::to_string(&set_options(&self.options)?)?)
     }
 
+    /// A digest of the seeds and options. It is keyed, so that a reader cannot test guesses at their secrets against it.
+    pub(crate) fn revision(&self) -> String {
+        let mut digest = blake3::Hasher::new_keyed(blake3::hash(&self.hash_seed.to_le_bytes()).as_bytes());
+        digest.update(self.seeds.join("\n").as_bytes());
+        digest.update(self.options_json().unwrap_or_default().as_bytes());
+        digest.finalize().to_hex()[..16].to_owned()
+    }
+
     /// Masks all credentials, for display.
     pub(crate) fn redacted(mut self) -> Self {
         self.options.sink.iter_mut().for_each(|sink| *sink = redact::url_and_query(sink));

@@ -11,7 +11,7 @@ use dolomedes_sink::sink::SinkStatus;
 
 use super::{Supervisor, table::Entry};
 use crate::{
-    health::problems::{DISK, NO_SEED, SINK, found_by, of_faults},
+    health::problems::{DISK, NO_SEED, SINK, SITE, found_by, of_faults},
     jobs::Part,
 };
 
@@ -94,7 +94,7 @@ impl Supervisor {
         }
     }
 
-    /// The records that wait for a sink on this node, and why seeds failed. The job may have reached other seeds.
+    /// The records that wait for a sink on this node, the sites that fail, and why seeds failed. The job may have reached other seeds.
     pub(crate) fn problems(&self) -> Vec<v1::Problem> {
         let mut problems = Vec::new();
         problems.extend(
@@ -125,6 +125,7 @@ impl Supervisor {
                 records: lag,
                 ..problem(SINK, error.unwrap_or_default())
             }));
+            problems.extend(entry.watch.failing_hosts().map(|cause| problem(SITE, cause)));
             let warning = entry.watch.seed_warning().or_else(|| entry.seed_warning.clone());
             if let Some(warning) = warning {
                 let for_job = warning

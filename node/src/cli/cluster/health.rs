@@ -12,8 +12,8 @@ use dolomedes_netproto::wire::{
     v1::{self, monitor_client::MonitorClient},
 };
 use dolomedes_server::health::{
-    DEGRADED, QUORUM_LOST, STARTING,
-    problems::{NO_SEED, describe, describe_snapshots},
+    QUORUM_LOST, STARTING, notes,
+    problems::concerns_cluster,
     tolerance::{failures_tolerated, voters},
 };
 use tonic::Status;
@@ -44,8 +44,7 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
     let client = args.to.client()?;
     let mut health = current(&client).await?;
     let mut report = if health.ready { problems::fetch(&client).await } else { v1::ProblemReport::default() };
-    // A job that reached no seed stays until it is deleted, and says nothing about the cluster.
-    report.problems.retain(|problem| problem.kind != NO_SEED);
+    report.problems.retain(concerns_cluster);
     let meta_is_available = health.groups.first().is_some_and(|meta| meta.available);
     let placed = if meta_is_available { placement::fetch(&client).await } else { None };
     if meta_is_available && placed.is_none() {
@@ -70,39 +69,14 @@ pub(super) async fn run(args: HealthArgs) -> anyhow::Result<Exit> {
         object["placement"] = placed.as_ref().map(placement::as_json).into();
         object.to_string()
     } else {
-        let warning = |problem: &v1::Problem| match problem.job.as_str() {
-            "" => format!("warning: {}", describe(problem)),
-            job => format!("warning: job {job}: {}", describe(problem)),
-        };
-        let more = report.problems.iter().map(warning).chain(report.snapshots.map(describe_snapshots));
-        let weakest = health.groups.iter().zip(&tolerated).find(|(_, tolerated)| **tolerated == least);
-        let tolerance = match (weakest, least) {
-            (Some((group, _)), Some(least)) if !survives || health.summary.starts_with(DEGRADED) => {
-                Some(format!("group {} {}", group.group, describe_tolerance(least)))
-            }
-            _ => None,
-        };
-        [health.summary]
-            .into_iter()
-            .chain(tolerance)
-            .chain(placed.iter().flat_map(placement::notes))
-            .chain(more)
-            .collect::<Vec<_>>()
-            .join("\n")
+        let notes = notes(&health, &report, placed.as_ref(), args.survives.unwrap_or(0));
+        notes.iter().fold(health.summary.clone(), |text, note| format!("{text}\n{note}"))
     };
     writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     let passed = health.ready
         && survives
         && (!args.strict || health.nodes.iter().all(|node| node.up && !node.cannot_commit));
     Ok(if passed { Exit::Done } else { Exit::Failed })
-}
-
-pub(super) fn describe_tolerance(failures: usize) -> String {
-    match failures {
-        0 => "survives no failure".to_owned(),
-        1 => "survives 1 failure".to_owned(),
-        failures => format!("survives {failures} failures"),
-    }
 }
 
 /// The health after a call that needs a quorum has failed. An outage may have begun that the node's probes have not

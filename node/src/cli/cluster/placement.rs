@@ -1,6 +1,6 @@
-//! `dolomedes cluster placement`, and what `cluster status` and `cluster health` say about placement.
+//! `dolomedes cluster placement`, and the JSON of the placement in `cluster status` and `cluster health`.
 
-use std::{collections::BTreeMap, fmt::Display, time::Duration};
+use std::time::Duration;
 
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
@@ -12,6 +12,7 @@ use dolomedes_netproto::{
     },
 };
 use dolomedes_raft::command::placement::MAX_GROUPS;
+use dolomedes_server::health::placement::{activity, list, mode, summary};
 use serde_json::{Value, json};
 
 use crate::cli::{optional, to::To};
@@ -79,62 +80,6 @@ pub(super) async fn fetch(client: &Client) -> Option<v1::PlacementStatus> {
     optional::fetch(client, "the placement", client.placement()).await
 }
 
-fn mode(status: &v1::PlacementStatus) -> &'static str {
-    if status.mode() == PlacementMode::Spread { "spread" } else { "fixed" }
-}
-
-fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
-}
-
-/// What keeps the placement from being settled, unless that is only a brief step.
-fn activity(status: &v1::PlacementStatus) -> Option<String> {
-    if !status.missing_parts.is_empty() {
-        return Some(format!(
-            "waiting for the nodes with these parts of the snapshot: {}",
-            list(&status.missing_parts)
-        ));
-    }
-    if status.moving.is_none() && !status.leaderless.is_empty() {
-        return Some(format!("no leader in group {}", list(&status.leaderless)));
-    }
-    let v1::GroupMove { group, from, to } = status.moving.as_ref()?;
-    let nodes = |nodes: &[u64]| list(nodes.iter().map(|node| format!("node {node}")));
-    Some(match (from.is_empty(), to.is_empty()) {
-        (true, _) => format!("copying group {group} to {}", nodes(to)),
-        (_, true) => format!("removing group {group} from {}", nodes(from)),
-        _ => format!("moving group {group} from {} to {}", nodes(from), nodes(to)),
-    })
-}
-
-/// The mode with any move, then the warnings.
-fn summary(status: &v1::PlacementStatus) -> Vec<String> {
-    let state =
-        activity(status).unwrap_or_else(|| if status.settled { "settled" } else { "not settled" }.to_owned());
-    let mut lines = vec![format!("placement: {}; {state}", mode(status))];
-    let mut by_zone: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
-    for (group, zone) in status.zone_majorities.iter().filter(|_| status.settled) {
-        by_zone.entry(zone).or_default().push(*group);
-    }
-    let remedy = match status.mode() {
-        PlacementMode::Spread => "add a node in another zone",
-        _ => "run `dolomedes cluster placement spread`",
-    };
-    for (zone, groups) in by_zone {
-        lines.push(format!(
-            "warning: zone {zone} has a majority of the voters in group {}; {remedy}",
-            list(groups)
-        ));
-    }
-    lines
-}
-
-/// As [`summary`], but empty for a cluster that uses neither spread placement nor several zones.
-pub(super) fn notes(status: &v1::PlacementStatus) -> Vec<String> {
-    let is_plain = status.mode() != PlacementMode::Spread && status.zone_majorities.is_empty();
-    if is_plain { Vec::new() } else { summary(status) }
-}
-
 pub(super) fn as_json(status: &v1::PlacementStatus) -> Value {
     json!({
         "mode": mode(status),
@@ -157,7 +102,7 @@ fn as_text(status: &v1::PlacementStatus) -> String {
         let zone = if node.zone.is_empty() { "-" } else { &node.zone };
         format!("  node {:<6} {:<24} {zone:<12} {roles}", node.id, node.address)
     };
-    let mut lines = summary(status);
+    let mut lines = Vec::from_iter(summary(status).iter().map(ToString::to_string));
     lines.splice(1..1, status.nodes.iter().map(node));
     lines.join("\n")
 }

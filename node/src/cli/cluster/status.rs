@@ -13,7 +13,7 @@ use dolomedes_raft::{cluster::worker::is_worker, version};
 use dolomedes_server::health::{NO_QUORUM, tolerance::failures_tolerated};
 use serde_json::{Value, json};
 
-use super::{health::describe_tolerance, placement};
+use super::placement;
 use crate::cli::optional;
 
 /// The replication state, with what probes add to it: consensus alone cannot tell an idle replica from a dead one.
@@ -155,7 +155,12 @@ impl Report {
             vec![format!("cluster {} (cluster version {})", status.cluster, status.cluster_version)];
         lines.extend(status.nodes.iter().map(|node| self.node_line(node)));
         lines.extend(status.groups.iter().map(|group| self.group_line(group)));
-        lines.extend(self.placement.iter().flat_map(placement::notes));
+        lines.extend(
+            self.placement
+                .iter()
+                .flat_map(dolomedes_server::health::placement::notes)
+                .map(|note| note.to_string()),
+        );
         lines.extend(self.summary());
         lines.extend(upgrade_notice(&status.nodes));
         lines.join("\n")
@@ -199,8 +204,9 @@ impl Report {
         let changing =
             if group.changing && leader.is_some() { "; membership change in progress" } else { "" };
         let separator = if followers.is_empty() { "" } else { "; " };
-        let tolerance =
-            self.failures_tolerated(group).map(|failures| format!("; {}", describe_tolerance(failures)));
+        let tolerance = self
+            .failures_tolerated(group)
+            .map(|failures| format!("; {}", dolomedes_server::health::tolerance::describe(failures)));
         let tolerance = tolerance.unwrap_or_default();
         format!("  group {:<3} {state}{separator}{}{changing}{tolerance}", group.group, followers.join(", "))
     }

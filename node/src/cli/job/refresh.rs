@@ -43,8 +43,7 @@ pub(super) async fn run(
     let call = |to| {
         call!(
             to,
-            RoundsClient
-                .refresh_job(v1::RefreshJobRequest { name: name.to_owned(), accept_sites: Vec::new() })
+            RoundsClient.refresh_job(v1::RefreshJobRequest { name: name.to_owned(), ..Default::default() })
         )
     };
     let started = client.with_members(call).await?.into_inner().started;

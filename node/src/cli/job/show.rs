@@ -14,7 +14,7 @@ use dolomedes_netproto::{
 use dolomedes_options::clock::rfc3339_ms;
 use dolomedes_results::fault::shortfall::Kind;
 use dolomedes_server::{
-    health::problems::{COPIES, NO_SEED, SINK, describe},
+    health::problems::{COPIES, NO_SEED, SINK, describe, of_job},
     jobs::display::{Times, state_name},
 };
 use futures_util::{StreamExt as _, stream};
@@ -61,7 +61,7 @@ pub(super) async fn brief(
     problems: &[v1::Problem],
     times: Option<v1::JobTimes>,
 ) -> JobView {
-    let mut problems = Vec::from_iter(problems.iter().filter(|problem| problem.job == job.name).cloned());
+    let mut problems = of_job(problems, &job);
     let completeness =
         if job.state() == v1::JobState::Finished { verdict(client, &job.name).await } else { None };
     if let Some(lack) = completeness.as_ref().and_then(unavailable_records) {

@@ -3,18 +3,19 @@
 import { h, patch } from "./dom.js";
 import { jobPage } from "./job.js";
 import { clusterPage, homePage } from "./overview.js";
-import { TOKEN, credentials } from "./run/api.js";
+import { TOKEN, credentials, jobPath, request } from "./run/api.js";
 import { READ_ONLY } from "./run/controls.js";
+import { dropAllDrafts } from "./run/drafts.js";
 import { listenToJobList } from "./run/jobs.js";
 import { parseRoute } from "./run/route.js";
 import { mount, tabs, viewOf } from "./run/views.js";
-import { badge, clock, empty, plural, sentence } from "./widgets.js";
+import { badge, clock, empty, failed, plural, sentence } from "./widgets.js";
 
 const POLL_MS = 2000;
 const TIMEOUT_MS = 10000;
 const TOAST_MS = 6000;
 
-const ui = { pointer: null, busy: false, toast: null, toastTimer: null, route: parseRoute(location.hash), visits: 0 };
+const ui = { pointer: null, busy: false, toast: null, toastTimer: null, route: parseRoute(location.hash), visits: 0, follower: null };
 
 /** Resolves to {data} or to {error, status}. */
 async function call(method, path) {
@@ -51,11 +52,13 @@ class Feed {
     else this.state = answer.status < 500 ? answer : { data: this.state.data, at: this.state.at, ...answer };
     if (answer.status !== 401 && !document.hidden) this.#timer = setTimeout(() => this.refresh(), POLL_MS);
     update();
+    this.onAnswer?.(this.state);
   }
 }
 
 const overview = new Feed();
 const job = new Feed();
+job.onAnswer = (state) => state.data && ui.follower?.(state.data, state.error);
 
 function selectedJob() {
   const { data } = overview.state;
@@ -69,17 +72,19 @@ function health() {
   if (error) return { tone: "bad", label: status ? "unavailable" : "disconnected", problem: error };
   const { ready, summary, nodes } = data.health;
   if (!ready) return { tone: "bad", label: "unavailable", problem: summary };
-  if (nodes.some((node) => !node.up)) return { tone: "warn", label: "degraded", problem: summary };
+  if (data.is_degraded) return { tone: "warn", label: "degraded", problem: summary };
   return { tone: "good", label: nodes.length > 0 ? `${plural(nodes.length, "node")} healthy` : "live" };
 }
 
 function topBar(name, status) {
   const inCluster = overview.state.data?.embedded === false;
+  const warnings = overview.state.data?.notes.filter((note) => note.is_warning).length;
   return h(
     "header.top",
     h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "Home" }), h("span.wide", "Dolomedes")),
     h("nav.clip", inCluster && [h("a", { href: "#/" }, "Jobs"), name && h("span", name)]),
     inCluster && h("a", { href: "#/cluster" }, "Cluster"),
+    warnings > 0 && h("a.wide", { href: "#/cluster" }, badge("warn", plural(warnings, "warning"))),
     status && badge(status.tone, status.label),
     status && sessionStorage.getItem(TOKEN) && h("button", { "data-action": "signOut" }, "Sign out"),
   );
@@ -115,9 +120,10 @@ function content(name, { data, error, status }) {
   const { embedded, read_only } = overview.state.data ?? {};
   // `crawl` has no HTTP API, which the tabs and forms need.
   const hasApi = embedded === false;
-  const slot = hasApi && viewOf(ui.route) && h("div.stack", { "data-slot": `visit-${ui.visits}` });
+  // A job that takes over the name of a deleted one gets views of its own.
+  const slot = hasApi && viewOf(ui.route) && h("div.stack", { "data-slot": `visit-${ui.visits}-${name ? data.id : ""}` });
   if (ui.route.isCluster && !name) return clusterPage(data);
-  if (!name) return ui.route.isNew ? slot : homePage(data, slot, update);
+  if (!name) return ui.route.isNew ? slot : homePage(data, slot);
   const locked = read_only ? READ_ONLY : ui.busy ? "Working…" : error;
   return jobPage(data, { pointer: ui.pointer, locked, tabs: hasApi && tabs(ui.route), slot });
 }
@@ -144,7 +150,11 @@ function update() {
   const slot = document.querySelector("[data-slot]:empty");
   if (!slot) return;
   const locked = overview.state.data.read_only ? READ_ONLY : null;
-  mount(slot, viewOf(ui.route), { job: job.state.data, filters: ui.route.filters, locked, toast, refresh });
+  const follow = (follower) => {
+    if (slot.isConnected) ui.follower = follower;
+  };
+  ui.follower = null;
+  mount(slot, viewOf(ui.route), { job: job.state.data, filters: ui.route.filters, locked, toast, refresh, follow });
 }
 
 function toast(tone, text) {
@@ -165,14 +175,23 @@ async function post(path) {
 
 async function redrive() {
   // Bounded by the count at the click, because requeued URLs can fail again at once.
-  const [path, wanted] = [job.path, job.state.data.counts.dead];
+  const [path, wanted] = [job.path, failed(job.state.data)];
   for (let total = 0; total < wanted; ) {
     const batch = await post(`${path}/redrive`);
     if (!batch) return;
     total += batch.redriven;
     if (total > 0) toast("good", `${plural(total, "URL")} queued again`);
-    else toast("warn", "nothing was queued; URLs of a host that has used up its budget stay dead");
+    else toast("warn", "nothing was queued; raise the job's limits first");
     if (batch.redriven === 0) return;
+  }
+}
+
+async function runAgain() {
+  try {
+    const { started } = await request("POST", jobPath(selectedJob(), "/refresh"), {});
+    toast(started ? "good" : "warn", started ? "a new round has started" : "the last round has not ended yet");
+  } catch (error) {
+    toast("bad", error.message);
   }
 }
 
@@ -186,7 +205,9 @@ const ACTIONS = {
   pause: () => post(`${job.path}/pause`),
   resume: () => post(`${job.path}/resume`),
   redrive,
+  runAgain,
   signOut() {
+    dropAllDrafts();
     sessionStorage.removeItem(TOKEN);
     restart();
   },

@@ -21,9 +21,10 @@ export function h(selector, ...children) {
 /**
  * Makes `live` equal to `wanted` in place, which keeps focus, selection and scroll positions.
  * An element with `data-slot` keeps its content for as long as that value stays the same.
+ * One with `data-key` never turns into that of another key, so a click that has begun on one row cannot end on another.
  */
 export function patch(live, wanted) {
-  if (live.nodeName !== wanted.nodeName || live.dataset?.slot !== wanted.dataset?.slot) {
+  if (live.nodeName !== wanted.nodeName || ["slot", "key"].some((name) => live.dataset?.[name] !== wanted.dataset?.[name])) {
     live.replaceWith(wanted);
   } else if (live.nodeType === Node.TEXT_NODE) {
     if (live.data !== wanted.data) live.data = wanted.data;

@@ -4,9 +4,10 @@ import { chart } from "./chart.js";
 import { h } from "./dom.js";
 import { shortfallTable } from "./result/shortfalls.js";
 import { errorLink } from "./run/causes.js";
+import { jobLink } from "./run/route.js";
 import {
-  UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, dateTime, duration, finished, percent,
-  plural, progress, roughDuration, stateBadge, table,
+  UNKNOWN, backlog, badge, bar, bytes, card, clipped, clock, compact, count, dateTime, duration, failed, finished, label,
+  percent, plural, progress, roughDuration, sentence, table,
 } from "./widgets.js";
 
 const CHARTS = [
@@ -21,7 +22,7 @@ function heading(job, button) {
   const facts = [plural(counts.pages, "page"), plural(counts.hosts, "host"), bytes(counts.bytes), job.seed];
   return h(
     "div.title",
-    h("div", h("div.inline", h("h1.clip", job.name), stateBadge(job)), clipped(facts.filter(Boolean).join(" · "), "sub")),
+    h("div", h("div.inline", h("h1.clip", job.name), label(job.status)), clipped(facts.filter(Boolean).join(" · "), "sub")),
     h(
       "div.progress",
       h("small", finished(job).text),
@@ -74,7 +75,7 @@ function items(job) {
 }
 
 function deadLetters(job, button, hasLinks) {
-  const [shown, all] = [job.dead_letters.length, job.counts.dead];
+  const [shown, all] = [job.dead_letters.length, failed(job)];
   const actions = h(
     "div.inline",
     h("small", shown < all ? `first ${shown} of ${count(all)}` : plural(all, "URL")),
@@ -88,8 +89,13 @@ function deadLetters(job, button, hasLinks) {
   ], "No URL has failed permanently"), all > 0 && actions);
 }
 
-const shortfalls = (job) =>
-  card("Missing from the result", shortfallTable(job.shortfalls), job.complete === false && badge("warn", "incomplete"));
+function overBudget(job, hasLinks) {
+  const text = `${plural(job.over_host_budget, "URL")} not requested, because a host has reached its limit of pages or bytes`;
+  const raise = hasLinks && h("a", { href: jobLink(job.name, "settings") }, "Raise the limit");
+  return card("Over the budget", h("div.body", h("div.action", h("p", sentence(text)), raise)));
+}
+
+const shortfalls = (job, page) => card("Missing from the result", shortfallTable(job.shortfalls, page), label(job.verdict));
 
 const sinks = (job) =>
   card("Sinks", table(job.sinks, [
@@ -130,17 +136,16 @@ function log(job) {
 export function jobPage(job, { pointer, locked, tabs, slot }) {
   const button = (action, label) => h("button", { "data-action": action, disabled: !!locked, title: locked }, label);
   // Always an element, because a slot that changes its position is built again and loses its input.
-  const problems = h(
-    "div.stack",
-    job.problems.length > 0 && card("Problems", table(job.problems, [["Problem", (problem) => problem.text, "grow.wrap"]])),
-  );
+  const texts = [...new Set([job.obstacle, ...job.problems].filter(Boolean))];
+  const problems = h("div.stack.problems", texts.map((text) => h(`p.banner.${job.status.tone}`, sentence(text))));
   if (slot) return [heading(job, button), tabs, problems, slot];
   const current = { ...job.current, backlog: backlog(job.counts) };
   return [
     heading(job, button),
     tabs,
     problems,
-    job.shortfalls.length > 0 && shortfalls(job),
+    job.shortfalls.length > 0 && shortfalls(job, tabs && { job, locked }),
+    job.over_host_budget > 0 && overBudget(job, !!tabs),
     h("div.grid.four", CHARTS.map((spec) => chart(spec, job.series, current, pointer))),
     h("div.grid.three", errors(job, !!tabs), slowHosts(job), blockedHosts(job)),
     h(

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { jobList } from "./run/jobs.js";
-import { UNKNOWN, badge, card, clipped, count, roughDuration, table } from "./widgets.js";
+import { UNKNOWN, badge, card, clipped, count, roughDuration, sentence, table } from "./widgets.js";
 
 function totals({ nodes, groups }, jobs) {
   const tile = (title, value) => h("section.card.metric", h("h2", title), h("p", h("strong", value)));
@@ -18,7 +18,10 @@ function totals({ nodes, groups }, jobs) {
 
 function nodeTable({ nodes, groups, answered_by }) {
   const name = (node) => [`Node ${node.id}`, node.id === answered_by && h("small", " this node")];
-  const health = (node) => (node.up ? badge("good", "up") : badge("bad", `down for ${roughDuration(node.silent_ms)}`));
+  function health(node) {
+    if (!node.up) return badge("bad", `down for ${roughDuration(node.silent_ms)}`);
+    return node.cannot_commit ? badge("bad", "cannot commit") : badge("good", "up");
+  }
   const led = (node) => groups.filter((group) => group.leader === node.id).map((group) => group.group);
   return table(nodes, [
     ["Node", (node) => [name(node), clipped(node.address, "sub")], "grow"],
@@ -51,18 +54,24 @@ function groupTable({ nodes, groups }) {
   ], "Probing the groups…");
 }
 
-export function homePage(overview, slot, update) {
+export function homePage(overview, slot) {
   return [
     h("div.title", h("div", h("h1", "Scrape a page")), !overview.read_only && h("a.button", { href: "#/new" }, "New job")),
     slot,
-    jobList(overview, update),
+    jobList(overview),
   ];
 }
 
-export function clusterPage({ health, jobs }) {
+function noteList(notes) {
+  const line = ({ is_warning, text }) => h(is_warning ? "p.banner.warn" : "p", sentence(text));
+  return card("Health check", h("div.body", notes.map(line)));
+}
+
+export function clusterPage({ health, jobs, notes }) {
   return [
     h("div.title", h("div", h("h1", "Cluster"), h("p.sub", `As seen from node ${health.answered_by}`))),
     totals(health, jobs),
+    notes.length > 0 && noteList(notes),
     h("div.grid.two", card("Nodes", nodeTable(health)), card("Raft groups", groupTable(health))),
   ];
 }

@@ -12,6 +12,13 @@ const DATE_TIME = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeSt
 /** `time` is RFC 3339 text or milliseconds since the epoch. */
 export const dateTime = (time) => DATE_TIME.format(new Date(time));
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+const WITH_ZONE = new Intl.DateTimeFormat("en-GB", {
+  year: "numeric", month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", timeZoneName: "short",
+});
+/** For a time that stands beside a schedule, which may have another zone. */
+export const zonedDateTime = (time) => WITH_ZONE.format(new Date(time));
+/** The URLs that were given up. Those over their host's budget only wait. */
+export const failed = (job) => job.counts.dead - job.over_host_budget;
 export const backlog = (counts) => counts.ready + counts.delayed + counts.leased;
 
 export function duration(ms) {
@@ -35,15 +42,9 @@ export function sentence(text) {
   return parts.map((part, at) => (at % 2 ? h("samp", part) : part));
 }
 
-const STATE_TONES = { running: "good", paused: "warn", failed: "bad", finished: "info" };
-const PROBLEM_LABELS = { sink: "waiting for a sink", no_seed: "reached no seed" };
-
 export const badge = (tone, text) => h(`span.badge.${tone}`, text);
-export function stateBadge(job) {
-  const problem = PROBLEM_LABELS[job.problems[0]?.kind];
-  if (problem) return badge("bad", problem);
-  return badge(STATE_TONES[job.state] ?? "", job.budget_reached ? "budget reached" : job.state);
-}
+/** A job's `status` or `verdict`, as the server has worded it. */
+export const label = ({ tone, text }) => badge(tone, text);
 export const empty = (...content) => h("div.empty", content);
 /** One line of text that may be too long for its place. */
 export const clipped = (text, style = "") => h(`div.clip.${style}`, { title: text }, text);
@@ -63,26 +64,34 @@ export function bar(total, ...segments) {
 }
 
 /** How far a job has come: towards its page limit if that is nearer than the end of its known URLs. */
-export function finished({ counts, max_pages, budget_reached }) {
-  const ended = counts.done + counts.dead;
+export function finished(job) {
+  const { counts, budget_reached, over_host_budget } = job;
+  const limit = job.options["max-pages"];
+  const ended = counts.done + failed(job);
   const share = ended / (counts.urls || 1);
   // The pages of a recrawl add up over its rounds.
-  const isLimited = max_pages && (budget_reached || counts.pages <= max_pages) && counts.pages / max_pages > share;
-  if (!isLimited) return { share, text: `${count(ended)} of ${plural(counts.urls, "known URL")} finished` };
-  const pages = Math.min(counts.pages, max_pages);
-  return { share: pages / max_pages, text: `${count(pages)} of at most ${plural(max_pages, "page")}` };
+  const isLimited = limit && (budget_reached || counts.pages <= limit) && counts.pages / limit > share;
+  if (!isLimited) {
+    const over = over_host_budget > 0 ? `, ${count(over_host_budget)} over the budget` : "";
+    return { share, text: `${count(ended)} of ${plural(counts.urls, "known URL")} finished${over}` };
+  }
+  const pages = Math.min(counts.pages, limit);
+  return { share: pages / limit, text: `${count(pages)} of at most ${plural(limit, "page")}` };
 }
 
 export function progress(job) {
   const { share } = finished(job);
-  const dead = (share * job.counts.dead) / (job.counts.done + job.counts.dead || 1);
+  const dead = (share * failed(job)) / (job.counts.done + failed(job) || 1);
   return bar(1, ["accent", share - dead], ["bad", dead]);
 }
 
-/** A column is [heading, cell of a row, classes]: "num" aligns right, "grow" fills, "wide" hides on phones. */
-export function table(rows, columns, whenEmpty) {
+/**
+ * A column is [heading, cell of a row, classes]: "num" aligns right, "grow" fills, "wide" hides on phones.
+ * Rows with controls need `keyOf`; see `patch`.
+ */
+export function table(rows, columns, whenEmpty, keyOf) {
   if (rows.length === 0) return empty(whenEmpty);
   const head = h("tr", columns.map(([heading, , style = ""]) => h(`th.${style}`, { scope: "col" }, heading)));
-  const line = (row) => h("tr", columns.map(([, cell, style = ""]) => h(`td.${style}`, cell(row))));
+  const line = (row) => h("tr", { "data-key": keyOf?.(row) }, columns.map(([, cell, style = ""]) => h(`td.${style}`, cell(row))));
   return h("div.scroll", h("table", h("thead", head), h("tbody", rows.map(line))));
 }

@@ -7,6 +7,7 @@ use dolomedes_netproto::wire::v1::{
     ChangeBatch, ReadChangesRequest, ResultLine, history_client::HistoryClient,
 };
 use dolomedes_options::units;
+use dolomedes_results::record::Change;
 use http::{StatusCode, header};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -21,6 +22,25 @@ use super::{
 const POLL: Duration = Duration::from_millis(500);
 const CHUNK_BYTES: usize = 64 << 10;
 
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    New,
+    Changed,
+    Gone,
+}
+
+impl Kind {
+    fn name(self) -> String {
+        let change = match self {
+            Self::New => Change::New,
+            Self::Changed => Change::Changed,
+            Self::Gone => Change::Gone,
+        };
+        change.as_str().to_owned()
+    }
+}
+
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Wanted {
@@ -34,6 +54,7 @@ pub(super) struct Wanted {
     pub rule: String,
     pub field: String,
     pub item: String,
+    pub change: Option<Kind>,
     pub follow: bool,
     pub limit: Option<NonZeroUsize>,
 }
@@ -51,7 +72,18 @@ pub(super) struct Changes {
 impl Changes {
     pub(super) fn new(call: Call, name: String, wanted: Wanted) -> Result<Self, Error> {
         let Wanted {
-            cursor, round, last_round, since, until, without_first, site, rule, field, item, ..
+            cursor,
+            round,
+            last_round,
+            since,
+            until,
+            without_first,
+            site,
+            rule,
+            field,
+            item,
+            change,
+            ..
         } = wanted;
         let time = |text: Option<String>| text.as_deref().map(units::time).transpose().map_err(Error::bad);
         let (since_ms, until_ms) = (time(since)?, time(until)?);
@@ -67,6 +99,7 @@ impl Changes {
             rule,
             field,
             item,
+            change: change.map_or_default(Kind::name),
         };
         Ok(Self { call, request, stream: None, ready: VecDeque::new(), end: None })
     }

@@ -3,22 +3,22 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, response::IntoResponse};
-use dolomedes_crawl::{rounds_checkpoint, status::completeness::Omissions};
+use dolomedes_crawl::{publication::checkpoints, rounds_checkpoint, status::completeness::Omissions};
 use dolomedes_netproto::wire::{
-    ext::{DescribeJobRequest, job_views_client::JobViewsClient},
-    v1::{
-        self, explain_client::ExplainClient, jobs_client::JobsClient, rounds_client::RoundsClient,
-        times_client::TimesClient,
+    ext::{
+        ChangeJobRequest, DescribeJobRequest, job_changes_client::JobChangesClient,
+        job_views_client::JobViewsClient,
     },
+    v1::{self, jobs_client::JobsClient, rounds_client::RoundsClient, times_client::TimesClient},
 };
-use dolomedes_options::redact;
+use dolomedes_options::{clock::rfc3339_ms, redact};
 use dolomedes_server::jobs::{
     Changes, Spec,
     display::{Times, state_name},
     rules::Checkpoints as _,
     spec::set_options,
 };
-use http::{StatusCode, header};
+use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -39,6 +39,8 @@ const TIMES_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Job {
     #[schemars(pattern(JOB_NAME))]
     name: String,
+    id: String,
+    revision: String,
     #[schemars(extend("enum" = ["running", "paused", "finished", "cancelled", "failed"]))]
     state: &'static str,
     budget_reached: bool,
@@ -55,6 +57,8 @@ impl From<v1::Job> for Job {
         Self {
             state: state_name(&job),
             name: job.name,
+            id: job.id,
+            revision: job.revision,
             budget_reached: job.budget_reached,
             counts: job.counts.unwrap_or_default(),
             seeds: job.seeds.iter().map(|seed| redact::url_and_query(seed)).collect(),
@@ -162,7 +166,16 @@ pub(super) async fn submit(
 pub(super) async fn update(call: Call, Name(name): Name, Body(body): Body) -> Result<Json<Job>, Error> {
     let mut body = Options(body);
     let mut changes: Map<_, _> = body.take("options")?.ok_or_else(|| Error::bad("`options` is missing"))?;
+    let request = ChangeJobRequest {
+        name,
+        seeds: body.list("add_seeds")?,
+        remove_seeds: body.list("remove_seeds")?,
+        remove_excludes: body.list("remove_excludes")?,
+        replaces: body.take("replaces")?.unwrap_or_default(),
+        ..Default::default()
+    };
     body.finish()?;
+
     // Here the defaults are the operator's.
     let defaults = set_options(&call.api.defaults)?;
     for (key, value) in changes.iter_mut().filter(|(_, value)| value.is_null()) {
@@ -174,8 +187,8 @@ pub(super) async fn update(call: Call, Name(name): Name, Body(body): Body) -> Re
         &call.api.defaults,
         &call.api.policy,
     )?;
-    let job = ask!(call, JobsClient.update_job(v1::UpdateJobRequest { name, options })).await?;
-    Ok(Json(Job::from(job)))
+    let reply = ask!(call, JobChangesClient.change_job(ChangeJobRequest { options, ..request })).await?;
+    Ok(Json(Job::from(reply.job.unwrap_or_default())))
 }
 
 pub(super) async fn set_state(call: Call, Name(name): Name, Body(body): Body) -> Result<Json<Job>, Error> {
@@ -204,20 +217,43 @@ pub(super) async fn refresh(
 ) -> Result<Json<Refreshed>, Error> {
     Options(body).finish()?;
     let reply =
-        ask!(call, RoundsClient.refresh_job(v1::RefreshJobRequest { name, accept_sites: Vec::new() }))
-            .await?;
+        ask!(call, RoundsClient.refresh_job(v1::RefreshJobRequest { name, ..Default::default() })).await?;
     Ok(Json(Refreshed { started: reply.started }))
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct Rounds {
     rounds: Vec<Map<String, Value>>,
+    /// The rounds that the history holds, the oldest first.
+    history: Vec<PublishedRound>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PublishedRound {
+    round: u64,
+    published_at: String,
 }
 
 pub(super) async fn rounds(call: Call, Name(name): Name) -> Result<Json<Rounds>, Error> {
     call.job(&name).await?;
     let stored = call.get(&rounds_checkpoint(&name)).await?;
-    Ok(Json(Rounds { rounds: serde_json::from_slice(&stored.value).unwrap_or_default() }))
+    let call = &call;
+    let timeline =
+        checkpoints::read_timeline(&name, |name| async move { Ok(call.get(&name).await?.value) }).await?;
+
+    let mut history = Vec::new();
+    for step in timeline.steps {
+        // A round that is audited again has several steps.
+        history.pop_if(|last: &mut PublishedRound| last.round == step.round);
+        history.push(PublishedRound { round: step.round, published_at: rfc3339_ms(step.at_ms) });
+    }
+    Ok(Json(Rounds { rounds: serde_json::from_slice(&stored.value).unwrap_or_default(), history }))
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(super) struct Deletion {
+    id: String,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -225,23 +261,11 @@ pub(super) struct Deleted {
     deleted: bool,
 }
 
-pub(super) async fn delete(call: Call, Name(name): Name) -> Result<Json<Deleted>, Error> {
-    let reply = ask!(call, JobsClient.delete_job(v1::DeleteJobRequest { name })).await?;
-    Ok(Json(Deleted { deleted: reply.deleted }))
-}
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Why {
-    url: String,
-}
-
-pub(super) async fn why(
+pub(super) async fn delete(
     call: Call,
     Name(name): Name,
-    Query(Why { url }): Query<Why>,
-) -> Result<impl IntoResponse, Error> {
-    let request = v1::WhyRequest { name, url };
-    let reply = ask!(call, ExplainClient.why(request)).await?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], reply.answer))
+    Query(Deletion { id }): Query<Deletion>,
+) -> Result<Json<Deleted>, Error> {
+    let reply = ask!(call, JobsClient.delete_job(v1::DeleteJobRequest { name, id })).await?;
+    Ok(Json(Deleted { deleted: reply.deleted }))
 }

@@ -4,8 +4,10 @@
 mod browser;
 mod changes;
 mod crawls;
+mod differences;
 mod document;
 mod error;
+mod files;
 mod flags;
 mod jobs;
 mod map;
@@ -14,6 +16,7 @@ mod operations;
 mod options;
 mod outgoing;
 mod progress;
+mod repair;
 mod results;
 mod rules;
 mod schemas;
@@ -24,6 +27,7 @@ mod tracking;
 mod version_one;
 mod watch;
 mod webhooks;
+mod why;
 
 use std::{sync::Arc, time::Duration};
 

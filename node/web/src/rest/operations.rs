@@ -8,7 +8,10 @@ use schemars::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{crawls, error::ErrorReply, jobs, map, progress, results, rules, schemas, scrape, team};
+use super::{
+    crawls, differences, error::ErrorReply, jobs, map, progress, repair, results, rules, schemas, scrape,
+    team, why,
+};
 use crate::routes::App;
 
 pub(super) struct Operation {
@@ -16,7 +19,7 @@ pub(super) struct Operation {
     pub path: String,
     pub handler: MethodRouter<Arc<App>>,
     summary: &'static str,
-    /// The schema of the body, or for `get` an object whose properties are the query parameters.
+    /// The schema of the body, or for `get` and `delete` an object whose properties are the query parameters.
     input: Option<Value>,
     /// Gives the schemas of a successful reply, by media type.
     output: fn(&mut SchemaGenerator) -> Value,
@@ -65,6 +68,7 @@ pub(super) fn all() -> Vec<Operation> {
     let lines: fn(&mut _) -> _ = |_| json!({"application/x-ndjson": {}});
     let files: fn(&mut _) -> _ =
         |_| json!({"application/x-ndjson": {}, "text/csv": {}, "application/vnd.apache.parquet": {}});
+    let tables: fn(&mut _) -> _ = |_| json!({"application/x-ndjson": {}, "text/csv": {}, "application/vnd.apache.parquet": {}, results::current::XLSX_TYPE: {}});
     let mut all = vec![
         operation!(post "/v1/map" => map::map::<String>, "List a site's URLs", Some(map_request()), reply::<map::Mapped<String>>),
         operation!(post "/v2/map" => map::map::<map::Link>, "List a site's URLs", Some(map_request()), reply::<map::Mapped<map::Link>>),
@@ -72,21 +76,24 @@ pub(super) fn all() -> Vec<Operation> {
         operation!(post "/v1/jobs/{name}/refresh" => jobs::refresh, "Start a new round", Some(request(json!({}), &[])), reply::<jobs::Refreshed>),
         operation!(get "/v1/jobs/{name}/rounds" => jobs::rounds, "Count the items of the last rounds", None, reply::<jobs::Rounds>),
         operation!(get "/v1/jobs/{name}/sites" => super::sites::list, "List the sites with their states", None, reply::<super::sites::Sites>),
-        operation!(post "/v1/jobs/{name}/sites/accept" => super::sites::accept, "Accept the held rounds of sites", Some(request(json!({"sites": {"type": "array", "items": text(), "minItems": 1}}), &["sites"])), reply::<super::sites::Accepted>),
+        operation!(post "/v1/jobs/{name}/sites/accept" => super::sites::accept, "Accept the held rounds of sites", Some(accept_request()), reply::<super::sites::Accepted>),
+        operation!(get "/v1/jobs/{name}/sites/held" => differences::held, "Compare the held round of a site with its rows", query::<differences::OfSite>(), reply::<differences::Differences>),
+        operation!(get "/v1/jobs/{name}/pages/changes" => differences::pages, "List the pages that the last round has changed", None, reply::<differences::Differences>),
+        operation!(post "/v1/jobs/{name}/rules/repair" => repair::repair, "Repair the rules after a redesign", Some(repair_request()), reply::<repair::Repaired>),
         operation!(get "/v1/jobs" => jobs::list, "List jobs", None, reply::<jobs::JobList>),
         operation!(get "/v1/jobs/{name}" => jobs::show, "Show a job", None, reply::<jobs::JobDetail>),
         operation!(put "/v1/jobs/{name}" => jobs::submit, "Submit a job", Some(job_request()), reply::<jobs::Job>),
         operation!(patch "/v1/jobs/{name}" => jobs::update, "Change a job's options", Some(update_request()), reply::<jobs::Job>),
-        operation!(delete "/v1/jobs/{name}" => jobs::delete, "Delete a job and its results", None, reply::<jobs::Deleted>),
+        operation!(delete "/v1/jobs/{name}" => jobs::delete, "Delete a job and its results", query::<jobs::Deletion>(), reply::<jobs::Deleted>),
         operation!(put "/v1/jobs/{name}/state" => jobs::set_state, "Pause, resume or cancel a job", Some(request(json!({"state": one_of(&["running", "paused", "cancelled"])}), &["state"])), reply::<jobs::Job>),
         operation!(get "/v1/jobs/{name}/rules" => rules::show, "Show the current rules", None, reply::<rules::Rules>),
         operation!(put "/v1/jobs/{name}/rules" => rules::publish, "Publish rules", Some(request(json!({"text": text(), "replaces": text()}), &["text"])), reply::<rules::Published>),
-        operation!(get "/v1/jobs/{name}/why" => jobs::why, "Explain why a URL was fetched or not", query::<jobs::Why>(), reply::<Map<String, Value>>),
+        operation!(get "/v1/jobs/{name}/why" => why::why, "Explain why a URL was fetched or not", query::<why::Why>(), reply::<Map<String, Value>>),
         operation!(get "/v1/jobs/{name}/pages" => results::pages, "Stream the records", query::<results::Streaming>(), lines),
         operation!(get "/v1/jobs/{name}/items" => results::items, "Stream the items", query::<results::Streaming>(), lines),
         operation!(get "/v1/jobs/{name}/changes" => super::changes::stream, "Stream the changes of the items", query::<super::changes::Wanted>(), lines),
         operation!(get "/v1/jobs/{name}/download" => results::download, "Download records or items", query::<results::Download>(), files),
-        operation!(get "/v1/jobs/{name}/current" => results::current::download, "Download the current items or pages", query::<results::current::Wanted>(), files),
+        operation!(get "/v1/jobs/{name}/current" => results::current::download, "Download the current items or pages", query::<results::current::Wanted>(), tables),
     ];
     for version in ["/v2", "/v1"] {
         let at = |path: &str| format!("{version}{path}");
@@ -124,7 +131,7 @@ pub(super) fn document() -> Value {
         let output = output(&mut generator);
         let mut operation = json!({"summary": summary, "responses": {"2XX": {"description": "Success", "content": output}, "4XX": error, "503": error}});
         match input {
-            Some(query) if method == "get" => {
+            Some(query) if matches!(method, "get" | "delete") => {
                 let is_required = |name: &str| {
                     query["required"].as_array().is_some_and(|all| all.iter().any(|it| it == name))
                 };

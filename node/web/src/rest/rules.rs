@@ -85,16 +85,12 @@ async fn fetch_samples(
     }
 }
 
-pub(super) async fn draft(call: Call, Body(body): Body) -> Result<Json<Drafted>, Error> {
-    call.require_write().await?;
-    let mut body = Options(body);
-    let url = body.url()?;
-    let mode = body.take("render")?;
+/// The names of fields, each with its value on a page.
+pub(super) fn take_examples(body: &mut Options) -> Result<Vec<(String, String)>, Error> {
     let mut examples = Vec::new();
     for (name, value) in body.take::<serde_json::Map<_, _>>("examples")?.unwrap_or_default() {
         examples.push((name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
     }
-    body.finish()?;
     if examples.len() > MAX_EXAMPLES
         || examples.iter().any(|(name, value)| name.trim().is_empty() || value.trim().is_empty())
     {
@@ -102,6 +98,17 @@ pub(super) async fn draft(call: Call, Body(body): Body) -> Result<Json<Drafted>,
             "`examples` holds up to {MAX_EXAMPLES} fields, each with its value on the page"
         )));
     }
+    Ok(examples)
+}
+
+pub(super) async fn draft(call: Call, Body(body): Body) -> Result<Json<Drafted>, Error> {
+    call.require_write().await?;
+    let mut body = Options(body);
+    let url = body.url()?;
+    let mode = body.take("render")?;
+    let examples = take_examples(&mut body)?;
+    body.finish()?;
+
     let page = successful(call.fetch(Scrape { mode, ..Scrape::new(url, deadline(None)?) }).await?)?;
     let mut warnings = Vec::from_iter(page.diagnostics.texts().map(str::to_owned));
     let draft_with = async |others: Vec<Input>| {

@@ -116,6 +116,16 @@ pub(super) fn draft_request() -> Value {
     )
 }
 
+pub(super) fn repair_request() -> Value {
+    let examples = json!({"type": "object", "additionalProperties": text()});
+    request(json!({"text": text(), "site": text(), "url": url(), "examples": examples}), &[])
+}
+
+pub(super) fn accept_request() -> Value {
+    let sites = json!({"type": "array", "items": text(), "minItems": 1});
+    request(json!({"sites": sites, "round": count(1)}), &["sites"])
+}
+
 pub(super) fn map_request() -> Value {
     let members = json!({
         "url": url(),
@@ -170,5 +180,12 @@ pub(super) fn job_request() -> Value {
 }
 
 pub(super) fn update_request() -> Value {
-    request(json!({"options": options(updatable().map(|(name, _)| name))}), &["options"])
+    let members = json!({
+        "options": options(updatable().map(|(name, _)| name)),
+        "add_seeds": list(url()),
+        "remove_seeds": list(url()),
+        "remove_excludes": list(text()),
+        "replaces": text(),
+    });
+    request(members, &["options"])
 }

@@ -42,11 +42,12 @@ pub(super) struct Accepted {
 pub(super) async fn accept(call: Call, Name(name): Name, Body(body): Body) -> Result<Json<Accepted>, Error> {
     let mut body = Options(body);
     let accepted: Vec<String> = body.list("sites")?;
+    let accept_round = body.take("round")?;
     body.finish()?;
     if accepted.is_empty() {
         return Err(Error::bad("`sites` must name at least one site"));
     }
-    let request = v1::RefreshJobRequest { name, accept_sites: accepted.clone() };
+    let request = v1::RefreshJobRequest { name, accept_sites: accepted.clone(), accept_round };
     ask!(call, RoundsClient.refresh_job(request)).await?;
     Ok(Json(Accepted { accepted }))
 }

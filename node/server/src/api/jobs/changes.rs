@@ -103,6 +103,14 @@ impl JobService {
     ) -> Result<(QueueInfo, Spec, Change), Status> {
         let (info, old) = stored(group, &request.name).await?;
         let change = Change::new(&old, request).map_err(bad)?;
+        // A call that is repeated after a failover meets its own change, which is no conflict.
+        let revision = old.revision();
+        if !request.replaces.is_empty() && request.replaces != revision && change.spec.revision() != revision
+        {
+            return Err(Status::failed_precondition(
+                "the job has been changed since you read it, so nothing was changed; read it again",
+            ));
+        }
         // A cancelled job still delivers its records.
         if info.state == QueueState::Cancelled && !change.only_output() {
             return Err(cancelled(&request.name));

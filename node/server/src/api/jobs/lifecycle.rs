@@ -10,7 +10,7 @@ use tonic::Status;
 use super::queue_name;
 use crate::{
     api::{Api, failed, read, submit},
-    jobs::Spec,
+    jobs::{Spec, public_id},
 };
 
 /// Checkpoints read at a time; each has up to 1 MiB.
@@ -29,6 +29,9 @@ pub(super) async fn delete(
     let Some((info, spec)) = node.queue(group, &name).await.map_err(failed)? else {
         return Ok(v1::DeleteJobReply { deleted: false });
     };
+    if !request.id.is_empty() && request.id != public_id((group, info.id)) {
+        return Ok(v1::DeleteJobReply { deleted: false });
+    }
     let webhook = format!("{}{}", crate::jobs::spec::WEBHOOK_PREFIX, request.name);
     submit(&meta, removal(webhook), None).await?;
     // Both commands are refused only if a concurrent call has already dropped the queue.

@@ -64,7 +64,8 @@ impl Rounds for RoundService {
         let there = there!(RoundsClient.refresh_job);
         let here = |group, request: v1::RefreshJobRequest| async move {
             if !request.accept_sites.is_empty() {
-                super::sites::accept(&self.0, &request.name, &request.accept_sites).await?;
+                super::sites::accept(&self.0, &request.name, &request.accept_sites, request.accept_round)
+                    .await?;
                 return Ok(v1::RefreshJobReply { started: false });
             }
             // The message goes on if the client gives up, so that its next call succeeds.

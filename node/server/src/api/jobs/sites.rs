@@ -11,7 +11,8 @@ use crate::{
     rpc::{failed, no_job},
 };
 
-pub(super) async fn accept(api: &Api, job: &str, sites: &[String]) -> Result<(), Status> {
+/// `round` is the one that the user has looked at, counted from 1.
+pub(super) async fn accept(api: &Api, job: &str, sites: &[String], round: Option<u64>) -> Result<(), Status> {
     api.rpc.require(SITES_VERSION, "`job sites --accept`").await?;
     let frontiers = api.jobs.frontiers(job).await.map_err(failed)?.ok_or_else(|| no_job(job))?;
     let queue = queue_name(job);
@@ -21,7 +22,14 @@ pub(super) async fn accept(api: &Api, job: &str, sites: &[String]) -> Result<(),
     let turn = Turn::take(&head, job).await.map_err(unavailable)?;
     let mut publication = turn.read().await.map_err(unavailable)?.unwrap_or_default();
     for site in sites {
-        publication.accept(site).map_err(|error| Status::failed_precondition(error.to_string()))?;
+        let refused = |error: anyhow::Error| Status::failed_precondition(error.to_string());
+        let held = publication.sites[publication.find(site).map_err(refused)?].round + 1;
+        if round.is_some_and(|round| round != held) {
+            return Err(Status::failed_precondition(format!(
+                "the last round of `{site}` is now round {held}, so nothing was accepted; look at that one"
+            )));
+        }
+        publication.accept(site).map_err(refused)?;
     }
     if !turn.replace(&publication).await.map_err(unavailable)? {
         return Err(Status::aborted("the job has just had another audit; look at its sites again"));

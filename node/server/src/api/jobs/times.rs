@@ -31,7 +31,7 @@ impl Times for JobService {
 #[tonic::async_trait]
 impl Actions for JobService {
     async fn refresh(&self, name: &str) -> Result<(), Status> {
-        let request = Request::new(v1::RefreshJobRequest { name: name.to_owned(), accept_sites: Vec::new() });
+        let request = Request::new(v1::RefreshJobRequest { name: name.to_owned(), ..Default::default() });
         RoundService(self.0.clone()).refresh_job(request).await.map(drop)
     }
 
@@ -83,6 +83,8 @@ impl Actions for JobService {
     }
 
     async fn delete(&self, name: &str) -> Result<(), Status> {
-        self.delete_job(Request::new(v1::DeleteJobRequest { name: name.to_owned() })).await.map(drop)
+        self.delete_job(Request::new(v1::DeleteJobRequest { name: name.to_owned(), ..Default::default() }))
+            .await
+            .map(drop)
     }
 }

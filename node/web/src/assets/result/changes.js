@@ -1,41 +1,64 @@
-// The last changes of a job's items or pages, and the items that are gone.
+// Tables of changes: those of items with their old and new values, and those of pages.
 
 import { h } from "../dom.js";
-import { notice } from "../run/controls.js";
 import { changeBadge, fieldText, itemTable } from "../run/items.js";
 import { jobLink } from "../run/route.js";
 import { card, clipped, count, dateTime, table } from "../widgets.js";
 
-const MAX_ROWS = 50;
+const MAX_DIFF_CHARS = 2000;
 
-/** Leads to the records of a page from all rounds. */
-export const historyLink = (name, kind, { url }) => h("a.clip", { href: jobLink(name, kind, { q: url }), title: url }, url);
+/** Leads to the history of an item, or to the records of a page from all rounds. */
+export function historyLink(name, { id, url }) {
+  const href = id ? jobLink(name, "history", { item: id }) : jobLink(name, "pages", { q: url });
+  return h("a.clip", { href, title: url }, url);
+}
 
 /** The changed fields with their old and new values, above the other fields, which tell the reader which item it is. */
-function itemValues({ record }) {
-  const changed = Object.keys(record.fields);
-  const before = { data: Object.fromEntries(changed.map((name) => [name, record.fields[name].old])) };
+export function itemValues(change) {
+  const changed = Object.keys(change.fields);
+  const before = { data: Object.fromEntries(changed.map((name) => [name, change.fields[name].old])) };
   const difference = (name) =>
-    h("div.wrap", `${name}: `, h("del", fieldText(before, name)), " → ", h("strong", fieldText(record, name)));
-  const others = Object.keys(record.data).filter((name) => !changed.includes(name));
-  const context = others.map((name) => `${name}: ${fieldText(record, name)}`).join(" · ");
+    h("div.wrap", `${name}: `, h("del", fieldText(before, name)), " → ", h("strong", fieldText(change, name)));
+  const others = Object.keys(change.data).filter((name) => !changed.includes(name) && change.data[name] !== null);
+  const context = others.map((name) => `${name}: ${fieldText(change, name)}`).join(" · ");
   return [changed.map(difference), clipped(context, changed.length > 0 ? "sub" : "")];
 }
 
-const pageTitle = ({ record, before }) => clipped((record.change === "gone" ? before : record).title || "Untitled");
-const excess = (rows) => rows.length > MAX_ROWS && h("small", `The latest ${MAX_ROWS} of ${count(rows.length)}`);
+export const ROUND = ["Round", ({ round, published_at }) => [round, h("div.sub.wide", dateTime(published_at))]];
 
-export function changeCards(name, kind, { changes, gone, note }) {
-  const changeTable = table(changes.slice(0, MAX_ROWS), [
-    ["Found", ({ record }) => dateTime(record.fetched_at)],
-    ["Change", ({ record }) => changeBadge(record)],
-    kind === "items" ? ["Values", itemValues, "grow.source"] : ["Title", pageTitle, "grow.source"],
-    ["Previous version", ({ before }) => before && dateTime(before.fetched_at), "wide"],
-    ["Page", ({ record }) => h("div.cell", historyLink(name, kind, record)), "source"],
-  ], !note && `No new or changed ${kind} since the first run`);
-  const page = ["Page", (item) => historyLink(name, kind, item), "grow.source"];
+/** The changes of a held round have no round of their own. */
+export const changeTable = (name, changes, whenEmpty) =>
+  table(changes, [
+    ...(changes[0]?.round ? [ROUND] : []),
+    ["Change", changeBadge],
+    ["Values", itemValues, "grow.source"],
+    ["Item", (change) => h("div.cell", historyLink(name, change)), "source"],
+  ], whenEmpty);
+
+/** Such as "3 changed, 1 gone", and how many of them `changes` holds. */
+export function tally({ counts, changes }) {
+  const total = Object.values(counts).reduce((sum, number) => sum + number, 0);
+  const parts = Object.entries(counts).map(([kind, number]) => `${count(number)} ${kind}`);
+  return parts.join(", ") + (changes.length < total ? `; ${count(changes.length)} are shown` : "");
+}
+
+/** `reply` is that of `/pages/changes`. */
+export function pageChangeCard(name, reply) {
+  const diff = ({ diff: text }) => text && h("details", h("summary", "Difference"), h("pre", text.slice(0, MAX_DIFF_CHARS)));
+  const body = table(reply.changes, [
+    ["Change", changeBadge],
+    ["Page", (change) => [historyLink(name, change), diff(change)], "grow.source"],
+  ], reply.round ? `Round ${reply.round} has changed no page` : "Changes show from the second round on", (change) => change.url);
+  return card("Last changes", body, reply.changes.length > 0 && h("small", `Round ${reply.round}: ${tally(reply)}`));
+}
+
+/** `all` and `gone` are the first lines of two streams of the last round's changes. */
+export function itemChangeCards(name, { all, gone }) {
+  const more = (stream, change) =>
+    h("a", { href: jobLink(name, "changes", { change }) }, stream.more ? `The first ${stream.rows.length}; show all` : "All rounds");
+  const page = ["Item", (item) => historyLink(name, item), "grow.source"];
   return [
-    card("Last changes", [note && h("div.body", notice("warn", note)), changeTable], excess(changes)),
-    gone.length > 0 && card("Gone items", itemTable(gone.slice(0, MAX_ROWS), null, { more: [page] }), excess(gone)),
+    card("Last changes", changeTable(name, all.rows, "The last round has changed no item"), more(all)),
+    gone.rows.length > 0 && card("Gone items", itemTable(gone.rows, null, { more: [page] }), more(gone, "gone")),
   ];
 }

@@ -18,9 +18,9 @@ function contains(value, text) {
 }
 
 function rowTable(name, kind, rows, whenEmpty) {
-  const page = ["Page", (row) => historyLink(name, kind, row), "grow.source"];
+  const page = [kind === "items" ? "Page and history" : "Page", (row) => historyLink(name, row), "grow.source"];
   if (kind === "items") return itemTable(rows, whenEmpty, { more: [page] });
-  return table(rows, [["Title", (row) => clipped(row.title || "Untitled", "cell")], FETCHED, page], whenEmpty);
+  return table(rows, [["Title", (row) => clipped(row.title || "Untitled", "cell")], ["Downloaded", FETCHED[1]], page], whenEmpty);
 }
 
 /** Returns {element, show}. `show` takes a snapshot, and keeps the search and the scroll position. */

@@ -1,11 +1,15 @@
 // A table of a job's shortfalls, or of its omissions, which have the same form.
 
 import { h } from "../dom.js";
+import { remedy } from "../run/remedies.js";
 import { clipped, count, sentence, table } from "../widgets.js";
 
-export const shortfallTable = (entries) =>
-  table(entries, [
-    ["Count", (it) => count(it.count), "num"],
-    ["Kind", (it) => it.kind, "wide"],
-    ["Example and remedy", (it) => [h("div", sentence(`${it.cause}; ${it.remedy}`)), clipped(it.url, "sub")], "grow.wrap"],
-  ]);
+/** The entries of one site or page have no count. See `remedy` for `page`. */
+export function shortfallTable(entries, page) {
+  const example = (entry) => [h("div", sentence(entry.cause)), clipped(entry.url, "sub"), remedy(entry, page)];
+  return table(entries, [
+    ...(entries[0]?.count ? [["Count", (entry) => count(entry.count), "num"]] : []),
+    ["Kind", (entry) => entry.kind, "wide"],
+    ["Example and remedy", example, "grow.wrap"],
+  ], null, (entry) => entry.kind);
+}

@@ -1,11 +1,11 @@
 // The top of the Result tab: the count, the verdict with its reasons, and the last and the next run.
 
 import { h } from "../dom.js";
-import { notice } from "../run/controls.js";
 import { jobLink } from "../run/route.js";
 import { describeSchedule } from "../run/schedule.js";
-import { UNKNOWN, card, count, dateTime, plural } from "../widgets.js";
+import { UNKNOWN, card, count, dateTime, plural, zonedDateTime } from "../widgets.js";
 import { shortfallTable } from "./shortfalls.js";
+import { siteShortfalls } from "./sites.js";
 
 const HARMLESS = "This does not affect the verdict";
 
@@ -17,15 +17,17 @@ function countTile(job, kind, snapshot) {
   return tile("Count", value, `Current ${kind}${job.state === "running" ? " so far" : ""}`);
 }
 
-function verdictTile({ state, complete, budget_reached, shortfalls, not_followed, not_offered }) {
-  if (complete === null) return tile("Verdict", "None yet", state === "finished" ? "It cannot be read now" : `The job's state is ${state}`);
-  if (!complete) {
-    const cause = shortfalls.length > 0 ? `${plural(shortfalls.length, "cause")}, listed below` : `The job's state is ${state}`;
-    return tile("Verdict", "Incomplete", cause, "warn");
-  }
-  if (budget_reached) return tile("Verdict", "Complete", "Up to the job's limit; the site may have more", "good");
-  const hasOmissions = not_followed.length + not_offered.length > 0;
-  return tile("Verdict", "Complete", hasOmissions ? "With the omissions below" : "Nothing is known to be missing", "good");
+function verdictDetail({ complete, cause, shortfalls, not_followed, not_offered }) {
+  if (shortfalls.length > 0) return `${plural(shortfalls.length, "cause")}, listed below`;
+  if (complete === null) return "The verdict comes at the end of the round";
+  if (!complete) return cause;
+  return not_followed.length + not_offered.length > 0 ? "With the omissions below" : "Nothing is known to be missing";
+}
+
+function verdictTile(job, isStale) {
+  // An outage may be the loss of the nodes that hold the result.
+  if (isStale || job.verdict.text === "unknown") return tile("Verdict", "Unknown", "The cluster cannot tell now");
+  return tile("Verdict", h("span.capital", job.verdict.text), verdictDetail(job), job.verdict.tone);
 }
 
 function lastRunTile({ started_at, ended_at }) {
@@ -35,19 +37,21 @@ function lastRunTile({ started_at, ended_at }) {
 
 function nextRunTile({ name, state, options, next_round_at }) {
   if (["paused", "cancelled"].includes(state)) return tile("Next run", "None", `The job is ${state}`);
-  if (options?.every) return tile("Next run", "Continuous", "Each page is revisited after its interval");
-  if (options?.schedule) return tile("Next run", next_round_at ? dateTime(next_round_at) : UNKNOWN, describeSchedule(options));
+  if (options.every) return tile("Next run", "Continuous", "Each page is revisited after its interval");
+  if (options.schedule) return tile("Next run", next_round_at ? zonedDateTime(next_round_at) : UNKNOWN, describeSchedule(options));
   return tile("Next run", "None", h("a", { href: jobLink(name, "settings") }, "Run again or set a schedule"));
 }
 
-const listCard = (title, entries, aside) => entries.length > 0 && card(title, shortfallTable(entries), h("small.wide", aside));
-
-/** `job` is the reply of `GET /v1/jobs/NAME`. `snapshot` is null until it has been read. */
-export const summary = (job, kind, snapshot) => [
-  h("div.grid.four.summary", countTile(job, kind, snapshot), verdictTile(job), lastRunTile(job), nextRunTile(job)),
-  job.error ? notice("bad", job.error) : null,
-  job.waiting ? notice("warn", job.waiting) : null,
-  listCard("Missing from the result", job.shortfalls),
-  listCard("Not followed, on a guess", job.not_followed, HARMLESS),
-  listCard("Not offered by the site", job.not_offered, HARMLESS),
-];
+/** `snapshot` is null until it has been read. `isStale` says that `job` is from before an outage. */
+export function summary(job, { kind, snapshot, locked, isStale }) {
+  const list = (title, entries, aside) =>
+    entries.length > 0 && card(title, shortfallTable(entries, { job, locked }), h("small.wide", aside));
+  const allSites = h("a", { href: jobLink(job.name, "sites") }, "All sites");
+  return [
+    h("div.grid.four.summary", countTile(job, kind, snapshot), verdictTile(job, isStale), lastRunTile(job), nextRunTile(job)),
+    job.sites.length > 0 && card("Sites that fall short", siteShortfalls(job.name, job.sites), allSites),
+    list("Missing from the result", job.shortfalls),
+    list("Not followed, on a guess", job.not_followed, HARMLESS),
+    list("Not offered by the site", job.not_offered, HARMLESS),
+  ];
+}

@@ -21,7 +21,7 @@ export const jobPath = (name, rest = "") => `v1/jobs/${encodeURIComponent(name)}
 async function send(method, path, { body, signal } = {}) {
   const headers = body ? { ...credentials(), "Content-Type": "application/json" } : credentials();
   const response = await fetch(path, { method, headers, signal, body: JSON.stringify(body) }).catch(() => {
-    throw new Error("connection lost: the node does not answer");
+    throw Object.assign(new Error("connection lost: the node does not answer"), { isLost: true });
   });
   if (response.ok) return response;
   const { error } = await response.json().catch(() => ({}));
@@ -30,7 +30,7 @@ async function send(method, path, { body, signal } = {}) {
 }
 
 function interrupted() {
-  throw new Error("the response was interrupted; try again");
+  throw Object.assign(new Error("the response was interrupted; try again"), { isLost: true });
 }
 
 /** Keeps the digits of an integer that is too large for a JavaScript number. */
@@ -41,7 +41,17 @@ const parse = (text) =>
 
 export const request = async (method, path, body) => (await send(method, path, { body })).text().then(parse).catch(interrupted);
 
-export const readBlob = async (path) => (await send("GET", path)).blob().catch(interrupted);
+/** Sends a PUT, and resolves to whether it has created something. */
+export const create = async (path, body) => (await send("PUT", path, { body })).status === 201;
+
+/** Resolves to {blob, headers}. */
+export async function readFile(path) {
+  const response = await send("GET", path);
+  return { blob: await response.blob().catch(interrupted), headers: response.headers };
+}
+
+/** Whether a call that has failed with this error may work later without any change. */
+export const mayPass = ({ status, isLost }) => isLost || status === 429 || status >= 500;
 
 /** Reads NDJSON until it ends or exceeds `maxBytes`: {lines, isPartial}. */
 export async function readLines(path, maxBytes, signal) {

@@ -2,7 +2,9 @@
 
 import { h } from "../dom.js";
 import { sentence } from "../widgets.js";
+import { mayPass } from "./api.js";
 
+export const RETRY_MS = 2000;
 export const READ_ONLY = "This token is read-only";
 
 export const field = (label, control, hint) => h("label.field", h("span", label), control, hint && h("small", hint));
@@ -41,6 +43,18 @@ export async function attempt(control, output, work) {
     control.ariaBusy = null;
   }
 }
+
+/** Fills `output` with the result of `read`. Through an outage it shows the error and tries again, while `output` is on the page. */
+export async function load(output, read) {
+  try {
+    fill(output, await read());
+  } catch (error) {
+    fill(output, notice("bad", error.message));
+    if (mayPass(error)) setTimeout(() => output.isConnected && load(output, read), RETRY_MS);
+  }
+}
+
+export const checkbox = (name, label, checked) => h("label.inline", input(name, { type: "checkbox", checked }), label);
 
 /** Shows a modal dialog until it is closed or `parent` leaves the page. */
 export function openDialog(parent, title, ...content) {

@@ -2,8 +2,9 @@
 
 import { h } from "../dom.js";
 import { card } from "../widgets.js";
-import { jobPath, request } from "./api.js";
-import { attempt, button, field, input, notice, textarea } from "./controls.js";
+import { create, jobPath, request } from "./api.js";
+import { attempt, button, checkbox, field, input, notice, textarea } from "./controls.js";
+import { dropDraft, readDraft, readInputs, restoreInputs, saveDraft } from "./drafts.js";
 import { rulesEditor } from "./editor.js";
 import { exclusionFields, readExclusions } from "./exclusions.js";
 import { lines, optionField, readOption } from "./options.js";
@@ -12,7 +13,8 @@ import { jobLink } from "./route.js";
 import { readRules } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 
-const OPTIONS = ["max-pages", "max-depth", "scope", "delay", "render", "extract"];
+const OPTIONS = ["max-pages", "max-pages-per-host", "max-depth", "scope", "delay", "render", "extract"];
+const DRAFT = "new";
 const NAME_HINT = "Letters, digits, dots, dashes and underscores";
 
 /** The values to start from. `kept` are the options of a cloned job that the form does not show. */
@@ -41,9 +43,31 @@ function submission(form, kept) {
   return { seeds: lines(seeds.value), options: { ...others, ...options } };
 }
 
+/** The draft, unless the user has asked for another template. */
+function draftFor(filters) {
+  const draft = readDraft(DRAFT);
+  const isWanted = Object.keys(filters).length === 0 || JSON.stringify(filters) === JSON.stringify(draft?.filters);
+  return isWanted ? draft : null;
+}
+
+/** Submitting the same job again is no error to the API, but it starts nothing. */
+function existing(name) {
+  const again = h("a", { href: jobLink(name, "settings") }, "Run it again from its settings");
+  return [notice("bad", `nothing was started, because the job \`${name}\` exists already, with the same settings`), again];
+}
+
 export async function createView({ locked, refresh, filters }) {
-  const given = await template(filters);
-  const defaults = () => ({ seed: lines(form.elements.seeds.value)[0], render: readOption(form, "render") ?? undefined });
+  const draft = draftFor(filters);
+  const origin = draft?.filters ?? filters;
+  const given = draft?.given ?? (await template(filters));
+  const chosen = (name) => readOption(form, name) ?? undefined;
+  const defaults = () => ({ seed: lines(form.elements.seeds.value)[0], render: chosen("render"), extract: chosen("extract") });
+  const discard = button("discard", "Discard draft", {
+    onClick() {
+      dropDraft(DRAFT);
+      dispatchEvent(new Event("hashchange"));
+    },
+  });
   const start = button("start", "Start job", { style: "primary", locked });
   const output = h("div.stack");
   const name = input("job", { required: true, pattern: "[A-Za-z0-9][\\w.\\-]*", maxlength: 64, title: NAME_HINT, value: given.name });
@@ -56,18 +80,29 @@ export async function createView({ locked, refresh, filters }) {
       "div.body",
       h("div.grid.two", field("Name", name, NAME_HINT), field("Seeds", seeds, "One URL per line")),
       h("div.options", OPTIONS.map((option) => optionField(option, given.options[option]))),
-      h("label.inline", input("markdown", { type: "checkbox", checked: given.options.content === "markdown" }), "Keep each page's main content as Markdown"),
+      checkbox("markdown", "Keep each page's main content as Markdown", given.options.content === "markdown"),
       scheduleFields(given.options),
       exclusionFields("Exclude URLs", given.options.exclude),
     )),
-    card("Rules", h("div.body", rulesEditor({ text: given.rules, locked, defaults })), h("small", "Optional, but cannot be added later")),
+    card("Rules", h("div.body", rulesEditor({ text: given.rules, locked, defaults }).element), h("small", "Optional, but cannot be added later")),
     output,
-    h("div.row", start),
+    h("div.row", start, discard),
   );
+
+  restoreInputs(form, draft?.inputs);
+  discard.hidden = !draft;
+  function keepDraft() {
+    saveDraft(DRAFT, { filters: origin, given, inputs: readInputs(form) });
+    discard.hidden = false;
+  }
+  form.addEventListener("input", keepDraft);
+  form.addEventListener("change", keepDraft);
   form.addEventListener("submit", () =>
     attempt(start, output, async () => {
-      const job = await withFieldErrors(form, request("PUT", jobPath(name.value), submission(form, given.kept)));
-      if (form.isConnected) location.hash = jobLink(job.name);
+      const job = name.value;
+      if (!(await withFieldErrors(form, create(jobPath(job), submission(form, given.kept))))) return existing(job);
+      dropDraft(DRAFT);
+      if (form.isConnected) location.hash = jobLink(job);
       refresh();
     }),
   );

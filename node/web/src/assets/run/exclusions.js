@@ -1,7 +1,6 @@
 // The inputs for the URLs that a job leaves out. The API takes regular expressions.
 
-import { h } from "../dom.js";
-import { field, input, textarea } from "./controls.js";
+import { checkbox, field, textarea } from "./controls.js";
 import { lines } from "./options.js";
 
 /** Matches `text` in a URL, where spaces and characters beyond ASCII are percent-encoded. */
@@ -11,9 +10,9 @@ export const exclusionFields = (label, patterns = []) => [
   field(
     label,
     textarea("exclude", { rows: 2, placeholder: "/archive/\n?sort=" }, patterns.join("\n")),
-    "A URL that contains one of these lines is skipped. An exclusion cannot be removed from a job.",
+    "A URL that contains one of these lines is skipped",
   ),
-  h("label.inline", input("exclude-regex", { type: "checkbox", checked: patterns.length > 0 }), "These lines are regular expressions"),
+  checkbox("exclude-regex", "These lines are regular expressions", patterns.length > 0),
 ];
 
 export function readExclusions(form) {

@@ -46,8 +46,8 @@ function result(url, { markdown, metadata, warning }) {
   ];
 }
 
-export function homeView({ locked }) {
-  const url = input("url", { required: true, autofocus: true, inputmode: "url", placeholder: "https://example.com/" });
+export function homeView({ locked, filters }) {
+  const url = input("url", { required: true, autofocus: true, inputmode: "url", value: filters.url, placeholder: "https://example.com/" });
   const start = button("scrape", "Get Markdown", { style: "primary", locked });
   const output = h("div.stack");
   const form = h("form.stack", h("div.row", field("URL of a page, PDF or Office file", url), start), output);

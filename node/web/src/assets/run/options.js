@@ -5,16 +5,32 @@ import { field, input, select } from "./controls.js";
 const number = (label, placeholder, min = 1) => ({ label, attributes: { type: "number", min, placeholder }, read: Number });
 const DEFAULT = "Server default";
 
+/** The API takes a bare number for milliseconds or bytes, which nobody means here. */
+const inUnit = (unit) => (text) => (/^\d*\.?\d+$/.test(text) ? `${Number(text)}${unit}` : text);
+
+function size(label) {
+  const show = (bytes) => (bytes % 1e6 ? `${bytes}B` : `${bytes / 1e6}MB`);
+  return { label, attributes: { placeholder: "No limit" }, hint: "In MB, or such as 2GB", read: inUnit("MB"), show };
+}
+
 const OPTIONS = {
   "max-pages": number("Page limit", "No limit"),
   "max-depth": number("Depth limit", "No limit", 0),
   "per-host": { ...number("Requests per host", DEFAULT), hint: "At the same time" },
   concurrency: { ...number("Requests per node", DEFAULT), hint: "At the same time" },
-  "max-bytes": { label: "Byte limit", attributes: { placeholder: "No limit" }, hint: "Such as 500MB" },
+  "max-pages-per-host": number("Page limit per host", "No limit"),
+  "max-bytes": size("Size limit"),
+  "max-bytes-per-host": size("Size limit per host"),
+  keep: {
+    label: "History to keep",
+    attributes: { placeholder: "All" },
+    hint: "In rounds, or such as 90d",
+  },
   delay: {
     label: "Delay per host",
     attributes: { placeholder: DEFAULT },
-    hint: "Such as 500ms or 2s",
+    hint: "Seconds, or such as 50ms",
+    read: inUnit("s"),
     show: (ms) => (ms % 1000 ? `${ms}ms` : `${ms / 1000}s`),
   },
   scope: {
@@ -31,8 +47,10 @@ const OPTIONS = {
   },
 };
 
+export const optionLabel = (name) => OPTIONS[name]?.label ?? name;
+
 export function showOption(name, value) {
-  return value === undefined || value === null ? "" : (OPTIONS[name].show ?? String)(value);
+  return value === undefined || value === null ? "" : (OPTIONS[name]?.show ?? String)(value);
 }
 
 export function optionField(name, value) {

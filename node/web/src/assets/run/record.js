@@ -26,6 +26,7 @@ export function openItem(parent, job, item) {
     parent,
     `Item of ${item.rule}`,
     address(item.url, jobLink(job, "pages", { q: item.url }), "Find its page"),
+    h("a", { href: jobLink(job, "history", { item: item.id }) }, "History"),
     itemErrors(item).map((text) => h("p.banner.bad", text)),
     block("Record", json(item)),
   );

@@ -3,6 +3,10 @@
 /** Each is [pattern, name of the input, text]. Both strings may refer to the pattern's groups, and the first match counts. */
 const REFUSALS = [
   [/^(a different job named \S+ already exists).*/s, "job", "$1; choose another name"],
+  [/^job `\S+` is cancelled, which is final.*/s, "job", "a cancelled job has this name; choose another, or delete that job"],
+  [/^the job would have no seed left.*/s, "seeds", "enter at least one URL"],
+  [/^a new seed contains REDACTED.*/s, "seeds", "$&"],
+  [/^--exclude matches the seed (\S+),.*/s, "exclude", "this matches the seed $1; remove that seed too"],
   [/^no start URL.*/s, "seeds", "enter at least one URL"],
   [/^`.*` (?:is not a URL|has scheme).*/s, "seeds", "$&"],
   [/^the exclude pattern (`.*`) cannot be used:.*error: (.*)/s, "exclude", "$1 is not a regular expression: $2"],
@@ -26,6 +30,6 @@ export async function withFieldErrors(form, reply) {
     const label = control?.closest(".field")?.firstChild.textContent;
     if (!label) throw error;
     control.ariaInvalid = "true";
-    throw new Error(`${label}: ${error.message.replace(pattern, text)}`);
+    throw Object.assign(new Error(`${label}: ${error.message.replace(pattern, text)}`), { status: error.status });
   }
 }

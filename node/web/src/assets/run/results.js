@@ -2,9 +2,9 @@
 
 import { h } from "../dom.js";
 import { UNKNOWN, badge, bytes, card, clipped, empty, plural, table } from "../widgets.js";
-import { jobPath, query, readStream } from "./api.js";
+import { jobPath, mayPass, query, readStream } from "./api.js";
 import { pageFilter } from "./causes.js";
-import { button, field, fill, input, notice, select } from "./controls.js";
+import { RETRY_MS, button, field, fill, input, notice, select } from "./controls.js";
 import { downloadButtons } from "./download.js";
 import { FETCHED, changeBadge, itemTable } from "./items.js";
 import { openItem, openPage } from "./record.js";
@@ -12,7 +12,6 @@ import { jobLink } from "./route.js";
 import { readRules } from "./rules.js";
 
 const ROWS_PER_REQUEST = 50;
-const POLL_MS = 2000;
 
 const opener = (text, open) => button("open", clipped(text), { style: "link", onClick: open });
 
@@ -33,7 +32,7 @@ function pageTable(pages, whenEmpty, open) {
 async function readRows(path, { accepts = () => true, filters }, cursor, signal) {
   let batch = { cursor, more: true };
   const rows = [];
-  while (batch.more && rows.length < ROWS_PER_REQUEST) {
+  while (batch.more && !batch.problems?.length && rows.length < ROWS_PER_REQUEST) {
     batch = await readStream(path + query({ ...filters, cursor: batch.cursor, limit: ROWS_PER_REQUEST }), signal);
     rows.push(...batch.rows.filter(accepts));
   }
@@ -41,7 +40,7 @@ async function readRows(path, { accepts = () => true, filters }, cursor, signal)
 }
 
 /** `plan` turns the form's values into {filters, accepts, hint}. */
-function resultsCard({ job: { name } }, { kind, title, noun, controls, render, plan }) {
+export function resultsCard({ job: { name } }, { kind, title, noun, controls, render, plan, hasDownloads = true }) {
   const [failure, messages, list, footer] = [h("div.stack"), h("div.stack"), h("div.results", empty("Loading…")), h("div.footer")];
   const form = h("form.body", { role: "search" }, h("div.row", controls, button("search", "Search")), failure, messages);
   const filters = () => Object.fromEntries([...new FormData(form)].map(([key, value]) => [key, value.trim()]));
@@ -60,11 +59,12 @@ function resultsCard({ job: { name } }, { kind, title, noun, controls, render, p
       if (signal.aborted) return;
       fill(messages, notice("bad", error.message));
       if (!cursor) for (const stale of [list, footer]) fill(stale);
+      if (mayPass(error)) setTimeout(() => !signal.aborted && list.isConnected && load(asked, before, cursor), RETRY_MS);
     }
     if (!signal.aborted) list.ariaBusy = null;
   }
 
-  function show(asked, rows, { cursor, more, complete, problems }) {
+  function show(asked, rows, { cursor, more, complete = true, problems }) {
     const whenEmpty = Object.values(asked).some(Boolean) ? `No ${noun} matches` : `No ${kind}`;
     const onClick = () => load(asked, rows, cursor);
     const { hint } = plan(asked);
@@ -77,7 +77,7 @@ function resultsCard({ job: { name } }, { kind, title, noun, controls, render, p
     );
     // A job that has just started has no rows yet, and there is nothing to disturb by looking again.
     const shown = reading;
-    if (rows.length === 0 && !complete) setTimeout(() => reading === shown && list.isConnected && onClick(), POLL_MS);
+    if (rows.length === 0 && !complete) setTimeout(() => reading === shown && list.isConnected && onClick(), RETRY_MS);
   }
 
   function search() {
@@ -95,11 +95,11 @@ function resultsCard({ job: { name } }, { kind, title, noun, controls, render, p
   form.addEventListener("change", ({ target }) => target.matches("select") && search());
   form.addEventListener("input", ({ target }) => target.name === "q" && !target.value && search());
   load(filters());
-  return card(title, [form, list, footer], downloadButtons(name, kind, downloadFilters, failure));
+  return card(title, [form, list, footer], hasDownloads && downloadButtons(name, kind, downloadFilters, failure));
 }
 
 const searchField = (value, placeholder) => field("Search", input("q", { type: "search", value, placeholder }));
-const choices = (names, chosen) => [...new Set([...names, chosen])].filter(Boolean).map((name) => [name, name]);
+export const choices = (names, chosen) => [...new Set([...names, chosen])].filter(Boolean).map((name) => [name, name]);
 
 export function pagesView(context) {
   const { job, filters } = context;

@@ -12,4 +12,7 @@ export function parseRoute(hash) {
 /** `filters` has a `seed`, or the job to copy `from`. */
 export const createLink = (filters) => `#/new${query(filters)}`;
 
+/** `filters` has the `url` to fetch. */
+export const homeLink = (filters) => `#/${query(filters)}`;
+
 export const jobLink = (name, tab, filters = {}) => `#/jobs/${name}${tab ? `/${tab}` : ""}${query(filters)}`;

@@ -34,7 +34,7 @@ function fromCron(schedule) {
   return { repeat: "cron" };
 }
 
-export function describeSchedule({ schedule, timezone = "UTC" }) {
+export function describeSchedule({ schedule, timezone }) {
   const { repeat, time, weekday, day } = fromCron(schedule);
   const words = [
     repeat === "cron" ? schedule : REPEATS[repeat].label,
@@ -42,7 +42,7 @@ export function describeSchedule({ schedule, timezone = "UTC" }) {
     day && `on day ${day}`,
     time && `at ${time}`,
   ];
-  return `${words.filter(Boolean).join(" ")}, ${timezone}`;
+  return `${words.filter(Boolean).join(" ")}, ${timezone ?? "UTC"}`;
 }
 
 export function scheduleFields({ schedule, timezone = "UTC" }) {

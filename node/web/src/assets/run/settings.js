@@ -3,51 +3,10 @@
 import { h } from "../dom.js";
 import { card } from "../widgets.js";
 import { jobPath, request } from "./api.js";
-import { attempt, button, fill, notice, openDialog } from "./controls.js";
-import { exclusionFields, readExclusions } from "./exclusions.js";
-import { optionField, readOption, showOption } from "./options.js";
-import { withFieldErrors } from "./refusals.js";
+import { attempt, button, notice, openDialog } from "./controls.js";
+import { editCard } from "./edit.js";
+import { deleteJob } from "./jobs.js";
 import { createLink } from "./route.js";
-import { drafts } from "./rules.js";
-import { readSchedule, scheduleFields } from "./schedule.js";
-
-const OPTIONS = ["max-pages", "max-bytes", "delay", "per-host", "concurrency"];
-
-function editCard(job, { locked, refresh }) {
-  let options = job.options ?? {};
-  const [inputs, output] = [h("fieldset.stack", { disabled: !!locked }), h("div.stack")];
-  const save = button("save", "Save", { style: "primary", locked });
-  const form = h("form.body", inputs, output, h("div.row", save));
-  let shownSchedule;
-  function show() {
-    fill(
-      inputs,
-      h("div.options", OPTIONS.map((name) => optionField(name, options[name]))),
-      scheduleFields(options),
-      exclusionFields("Exclude more URLs"),
-      options.exclude?.length > 0 && h("p.sub.wrap", "Excluded:", options.exclude.map((pattern) => [" ", h("code", pattern)])),
-    );
-    shownSchedule = JSON.stringify(readSchedule(form));
-  }
-  form.addEventListener("submit", () =>
-    attempt(save, output, async () => {
-      // Only what was edited, so that another operator's changes stay.
-      const edited = OPTIONS.filter((name) => form.elements[name].value.trim() !== showOption(name, options[name]));
-      const changes = Object.fromEntries(edited.map((name) => [name, readOption(form, name)]));
-      const schedule = readSchedule(form);
-      if (JSON.stringify(schedule) !== shownSchedule) Object.assign(changes, schedule);
-      const exclude = readExclusions(form);
-      if (exclude.length > 0) changes.exclude = exclude;
-      if (Object.keys(changes).length === 0) return notice("warn", "nothing was changed");
-      ({ options } = await withFieldErrors(form, request("PATCH", jobPath(job.name), { options: changes })));
-      show();
-      refresh();
-      return notice("good", "saved");
-    }),
-  );
-  show();
-  return card("Limits and schedule", form);
-}
 
 function repeatCard({ name, state }, { locked, refresh }) {
   const output = h("div.stack");
@@ -66,13 +25,13 @@ function repeatCard({ name, state }, { locked, refresh }) {
   ));
 }
 
-function endCard({ name, state }, { locked, toast, refresh }) {
+function endCard({ name, id, state }, { locked, toast, refresh }) {
   const body = h("div.body");
-  function action(id, label, effect, lock, work) {
+  function action(control, label, effect, lock, work) {
     function confirm() {
       const output = h("div.stack");
-      const onClick = (control) =>
-        attempt(control, output, async () => {
+      const onClick = (clicked) =>
+        attempt(clicked, output, async () => {
           await work();
           dialog.close();
           refresh();
@@ -81,7 +40,7 @@ function endCard({ name, state }, { locked, toast, refresh }) {
       const dialog = openDialog(body, `${label} ${name}?`, h("p", effect), output, h("div.row", yes));
       dialog.classList.add("narrow");
     }
-    return h("div.action", h("p", effect), button(id, label, { style: "danger", locked: lock, onClick: confirm }));
+    return h("div.action", h("p", effect), button(control, label, { style: "danger", locked: lock, onClick: confirm }));
   }
   const cancelLock = locked ?? (state === "cancelled" && "The job is cancelled");
   body.append(
@@ -91,8 +50,7 @@ function endCard({ name, state }, { locked, toast, refresh }) {
       toast("good", `job \`${name}\` is cancelled`);
     }),
     action("delete", "Delete job", "Deleting removes the job and its results from every node.", locked, async () => {
-      await request("DELETE", jobPath(name));
-      drafts.delete(name);
+      if (!(await deleteJob({ name, id }))) throw new Error("someone else has deleted this job already");
       location.hash = "#/";
       toast("good", `job \`${name}\` is deleted`);
     }),

@@ -1,9 +1,11 @@
 // The tabs of a job, and the views that hold input. Such a view is built once per visit, and polling leaves it alone.
 
 import { h } from "../dom.js";
+import { changesView, historyView } from "../result/history.js";
+import { sitesView } from "../result/sites.js";
 import { resultView } from "../result/view.js";
 import { empty } from "../widgets.js";
-import { fill, notice } from "./controls.js";
+import { fill, load } from "./controls.js";
 import { createView } from "./create.js";
 import { homeView } from "./home.js";
 import { itemsView, pagesView } from "./results.js";
@@ -15,6 +17,9 @@ import { whyView } from "./why.js";
 
 const TABS = [
   { id: "", label: "Result", view: resultView },
+  { id: "changes", label: "Changes", view: changesView },
+  { id: "history", view: historyView },
+  { id: "sites", label: "Sites", view: sitesView },
   { id: "activity", label: "Activity" },
   { id: "pages", label: "Pages", view: pagesView },
   { id: "items", label: "Items", view: itemsView },
@@ -33,15 +38,14 @@ export function viewOf(route) {
 
 export function tabs(route) {
   const link = (tab) => h("a", { href: jobLink(route.job, tab.id), "aria-current": tab === tabOf(route) && "page" }, tab.label);
-  return h("div.tabs", { role: "navigation", "aria-label": "Job" }, TABS.map(link));
+  return h("div.tabs", { role: "navigation", "aria-label": "Job" }, TABS.filter((tab) => tab.label).map(link));
 }
 
-/** Fills a new, empty `slot`. `context` is {job, filters, locked, toast, refresh}. */
-export async function mount(slot, view, context) {
+/**
+ * Fills a new, empty `slot`. `context` is {job, filters, locked, toast, refresh, follow}.
+ * A view may give `follow` a function, which gets the job and the error, if any, of each poll.
+ */
+export function mount(slot, view, context) {
   fill(slot, empty("Loading…"));
-  try {
-    fill(slot, await view(context));
-  } catch (error) {
-    fill(slot, notice("bad", error.message));
-  }
+  load(slot, () => view(context));
 }

@@ -6,20 +6,13 @@ With DOLOMEDES_SCREENSHOTS set to a directory, a screenshot of each state is sav
 import csv
 import json
 import sys
-from collections.abc import Callable
 from html import escape
 from pathlib import Path
 
-from selenium.common import exceptions
-from selenium.webdriver.common.by import By
-from selenium.webdriver.common.keys import Keys
-from selenium.webdriver.remote.webelement import WebElement
-from selenium.webdriver.support.select import Select
-
-from dashboard import Browser, card
+from dashboard import card
 from kit import Node, Response, Site, cleanup, html, links, temporary_directory
+from screens.harness import MARKUP, SETTINGS, User
 
-MARKUP = '<img src=/ran onerror="window.ran=1"><script>window.ran=1</script>'
 # More than the 50 rows that the dashboard reads at a time.
 PRODUCTS = {f"/product/{n}": (f"{'Oak' if n % 2 else 'Pine'} desk {n}, {MARKUP}", 100 + n) for n in range(54)}
 RULES = """rules:
@@ -28,12 +21,6 @@ RULES = """rules:
     fields:
       title: {css: h1}
       price: {css: .price, type: number}"""
-NOT_READY = (
-    exceptions.ElementClickInterceptedException,
-    exceptions.ElementNotInteractableException,
-    exceptions.NoSuchElementException,
-    exceptions.StaleElementReferenceException,
-)
 
 
 def shop() -> Site:
@@ -43,63 +30,6 @@ def shop() -> Site:
         title = escape(name)
         site.routes[path] = html(f"<h1>{title}</h1><p>It is <b>solid</b> wood.</p><p class=price>${price}</p>", title)
     return site
-
-
-class User(Browser):
-    def use(self, locator: tuple[str, str], action: Callable[[WebElement], None]) -> None:
-        """Waits for the element, and finds it again if an update has replaced or moved it."""
-
-        def attempt() -> bool:
-            try:
-                action(self.find_element(*locator))
-            except NOT_READY:
-                return False
-            return True
-
-        self.wait(locator[1], attempt)
-
-    def click(self, selector: str) -> None:
-        self.use((By.CSS_SELECTOR, f"{selector}:not(:disabled, [aria-busy])"), WebElement.click)
-
-    def press(self, name: str) -> None:
-        self.click(f"button[name={name}]")
-
-    def follow(self, text: str) -> None:
-        self.use((By.LINK_TEXT, text), WebElement.click)
-
-    def open_tab(self, label: str, title: str) -> None:
-        self.follow(label)
-        self.expect(card(title), title)
-
-    def enter(self, name: str, text: str) -> None:
-        keys = [Keys.CONTROL, "a", Keys.NULL, Keys.DELETE, text]
-        self.use((By.NAME, name), lambda element: element.send_keys(*keys))
-
-    def choose(self, name: str, label: str) -> None:
-        self.use((By.NAME, name), lambda element: Select(element).select_by_visible_text(label))
-
-    def value(self, name: str) -> str:
-        return self.execute_script("return document.getElementsByName(arguments[0])[0]?.value", name)
-
-    def expect_rows(self, rows: int) -> None:
-        script = "return document.querySelectorAll('.results:not([aria-busy]) tbody tr').length"
-        self.wait(f"{rows} rows", lambda: self.execute_script(script) == rows)
-
-    def await_polls(self) -> None:
-        script = "return performance.getEntriesByName(new URL('api/overview', location).href).length"
-        self.execute_script("performance.clearResourceTimings()")
-        self.wait("two polls", lambda: self.execute_script(script) >= 2)
-
-    def download(self, directory: Path, file: str) -> Path:
-        path = directory / file
-        self.press(path.suffix[1:])
-        self.wait(file, lambda: path.exists() and path.stat().st_size and not any(directory.glob("*.crdownload")))
-        return path
-
-    def review(self, state: str) -> None:
-        assert not self.find_elements(By.CSS_SELECTOR, "main script, main img"), f"crawled text became markup in {state}"
-        assert not self.execute_script("return window.ran"), f"crawled markup ran in {state}"
-        super().review(state)
 
 
 def from_url_to_items(user: User, site: str) -> None:
@@ -132,13 +62,13 @@ def from_url_to_items(user: User, site: str) -> None:
     user.expect(".title", "desks-copy")
     user.follow("Jobs")
     user.expect(card("Jobs"), "next ")
-    user.expect(f"{card('Jobs')} tbody", "complete")
+    user.expect(f"{card('Jobs')} tbody", "incomplete")
     user.click("[data-select='']")
     user.review("jobs")
     user.enter("job-search", "copy")
     user.expect("[name=delete-jobs]", "Delete 1")
     user.enter("job-search", "")
-    user.click("[data-select='desks']")
+    user.click("[aria-label='Select desks']")
     user.press("delete-jobs")
     user.press("confirm")
 
@@ -214,12 +144,12 @@ def publish_rules(user: User, site: str) -> None:
 
 
 def edit_job(user: User) -> None:
-    user.open_tab("Settings", "Limits and schedule")
+    user.open_tab("Settings", SETTINGS)
     assert user.value("max-pages") == "500"
     user.enter("max-pages", "")
     user.enter("delay", "2s")
     user.press("save")
-    user.expect(f"{card('Limits and schedule')} .good", "Saved")
+    user.expect(f"{card(SETTINGS)} .good", "Saved")
     user.refresh()
     user.wait("the new limits", lambda: (user.value("delay"), user.value("max-pages")) == ("2s", ""))
     user.review("settings")
@@ -238,7 +168,7 @@ def download_items(user: User, site: str, downloads: Path) -> None:
 
 
 def delete_job(user: User) -> None:
-    user.open_tab("Settings", "Limits and schedule")
+    user.open_tab("Settings", SETTINGS)
     user.press("delete")
     user.review("delete")
     user.press("close")

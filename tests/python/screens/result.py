@@ -2,52 +2,23 @@
 
 import csv
 import re
-from collections.abc import Iterator
 
 import pytest
 
 from dashboard import card
-from dashboard_run import MARKUP, User
-from kit import Node, Response, Site, contains, html, json_response, links, temporary_directory, wait_for
+from kit import Node, Response, Site, contains, html, json_response, links, temporary_directory
+from screens.harness import MARKUP, RULES, SETTINGS, User, crawl, run_again, stock
 
-RULES = "rules: [{name: desk, match: {url: /desk/}, key: [name], fields: {name: {css: h1}, price: {css: b, type: number}}}]"
 DATE = re.compile(r"\d+ \w+ \d{4}, \d\d:\d\d")
-SETTINGS = "Limits and schedule"
-
-
-@pytest.fixture
-def server() -> Node:
-    return Node("--allow-net", "127.0.0.1/32", "--delay", "1ms", "--browser", "none", command="serve")
-
-
-@pytest.fixture
-def user() -> Iterator[User]:
-    with User() as user:
-        yield user
-        problems = [entry for entry in user.get_log("browser") if entry["source"] != "network"]
-        assert not problems, f"script errors or CSP violations: {problems}"
-
-
-def stock(site: Site, prices: dict[str, int], *other_links: str) -> None:
-    pages = {f"/desk/{name}": html(f"<h1>{name}</h1><b>{price}</b>", name) for name, price in prices.items()}
-    site.routes.clear()
-    site.routes.update({**pages, "/": html(links(*pages, *other_links), "Shop"), "/login": Response("", "text/html", 401)})
 
 
 def open_job(user: User, server: Node, site: Site, options: dict[str, object]) -> None:
-    server.call("PUT", "/v1/jobs/desks", {"seeds": [site.url()], "options": options}).ok()
-    wait_for("the first round", lambda: server.get("/v1/jobs/desks")["ended_at"])
-    user.get(f"{server.url}#/jobs/desks")
-
-
-def run_again(server: Node) -> None:
-    wait_for("a new round", lambda: server.call("POST", "/v1/jobs/desks/refresh", {}).ok()["started"])
+    crawl(server, site, **options)
+    user.open(server, "jobs/desks")
 
 
 def column(user: User, title: str, heading: str) -> list[str]:
-    script = "return [...document.querySelectorAll(arguments[0])].map((row) => [...row.cells].map((cell) => cell.innerText))"
-    headings, *rows = user.execute_script(script, f"{card(title)} tr")
-    return sorted(row[headings.index(heading)] for row in rows)
+    return sorted(user.column(title, heading))
 
 
 @pytest.mark.parametrize("only_changes", [False, True])
@@ -76,6 +47,8 @@ def test_a_job_opens_on_its_current_items_and_changes(user: User, server: Node, 
     with user.download(downloads, "desks-current.csv").open(encoding="utf-8-sig", newline="") as file:
         assert [float(row["price"]) for row in csv.DictReader(file)] == [150]
     user.follow(site.url("/desk/Oak"))
+    user.expect(card("History"), "price: 100 → 150")
+    user.follow("Every reading")
     user.expect_rows(2)
     assert all(DATE.fullmatch(text) for text in column(user, "Items", "Fetched"))
 
@@ -105,34 +78,24 @@ def test_a_long_history_still_gives_the_current_table(user: User, server: Node) 
             rows = [{"name": f"{page}-{n}{MARKUP}", "price": price, "text": "x" * 10_000} for n in range(50)]
             site.routes[f"/list/{page}"] = json_response(rows)
 
-    def wait_for_pages(pages: int) -> None:
-        def has_ended() -> bool:
-            job = server.get("/v1/jobs/desks")
-            return job["state"] == "finished" and job["counts"]["pages"] == pages
-
-        wait_for(f"the end of a round with {pages} pages in all", has_ended)
-
-    def open_after_round(number: int, price: int) -> None:
+    def open_after_round(price: int) -> None:
         # An open page would read the growing history again and again.
         user.get("about:blank")
         publish(price)
         run_again(server)
-        wait_for_pages(41 * number)
-        user.get(f"{server.url}#/jobs/desks")
+        user.open(server, "jobs/desks")
 
     site = Site({"/": html(links(*(f"/list/{page}" for page in range(40))))})
     fields = "{name: {json: $.name}, price: {json: $.price}, text: {json: $.text}}"
     rules = f"rules: [{{name: desk, match: {{url: /list/}}, each: {{json: '$[*]'}}, key: [name], fields: {fields}}}]"
     publish(100)
-    server.call("PUT", "/v1/jobs/desks", {"seeds": [site.url()], "options": {"rules-text": rules}}).ok()
-    wait_for_pages(41)
-    open_after_round(2, 150)
-    user.expect(card("Last changes"), "The latest 50 of 2,000")
-    contains(user.text(card("Last changes")), "price: 100 → 150", but_not=["too large"])
-    open_after_round(3, 200)
-    user.expect(card("Last changes"), "too large")
+    crawl(server, site, rules_text=rules)
+    open_after_round(150)
+    user.expect(card("Last changes"), "price: 100 → 150")
+    open_after_round(200)
+    user.expect(card("Last changes"), "The first 50")
     user.expect(card("Count"), "2,000")
-    contains(user.text(card("Last changes")), "price: 150 → 200")
+    contains(user.text(card("Last changes")), "price: 150 → 200", but_not=["100 →"])
     user.press("more")
     assert column(user, "Current items", "price") == ["200"] * 100
     user.review("result-large")
@@ -183,14 +146,14 @@ def test_errors_name_the_fields_of_the_form(user: User, server: Node) -> None:
         user.press(button)
         user.expect("form .banner.bad", message)
         assert "--" not in user.text("form .banner.bad")
-        assert user.execute_script("return [...document.querySelectorAll('[aria-invalid]')].map((it) => it.name)") == [name]
+        assert user.invalid_inputs() == [name]
         user.enter(name, valid)
 
     site = Site({"/": html("Hello")})
     open_job(user, server, site, {"schedule": "0 0 1 1,7 *"})
     user.open_tab("Settings", SETTINGS)
     refuse("save", "concurrency", "99999", "Requests per node: must be 1 to")
-    refuse("save", "max-bytes", "much", "Byte limit: much is not a size")
+    refuse("save", "max-bytes", "much", "Size limit: much is not a size")
     user.follow("Clone")
     user.enter("max-depth", "1")
     user.click("[name=exclude-regex]")
