@@ -1,6 +1,7 @@
 """A client for the jobs of a cluster, or of `dolomedes serve`."""
 
 import http.client
+import io
 import json
 import os
 import ssl
@@ -15,13 +16,14 @@ from ._errors import DolomedesError
 from ._flags import normalize
 from ._options import JobOptions
 from ._page import Callback
-from ._results import Change, Document, Item, Summary
+from ._results import Change, Document, Item, Summary, read_lines
 from ._spider import Start, prepare
 from ._tables import to_arrow, to_pandas
 
 # How long a call is repeated while no node answers.
 PATIENCE_SECONDS = 120
 POLL_SECONDS = 0.5
+FIRST_POLL_SECONDS = 0.005
 TIMEOUT_SECONDS = 60
 # For each call, the node reads all lines of the job.
 CHANGES_PER_CALL = 50_000
@@ -110,6 +112,11 @@ class Cluster:
         return [self.job(job["name"]) for job in json.loads(self._call("GET", "/v1/jobs"))["jobs"]]
 
 
+def pause(began: float) -> None:
+    """Waits between two polls. A short job is polled often, so that waiting for it takes little longer than it does."""
+    time.sleep(min(max((time.monotonic() - began) / 5, FIRST_POLL_SECONDS), POLL_SECONDS))
+
+
 def error_text(status: int, content: bytes) -> str:
     try:
         return str(json.loads(content)["error"])
@@ -137,7 +144,7 @@ class Job:
 
     def _stream(self, kind: str) -> Iterator[dict[str, Any]]:
         cursor = ""
-        last_sound = time.monotonic()
+        began = last_sound = time.monotonic()
         while True:
             query = urlencode({"cursor": cursor, "limit": 2_000})
             *lines, last = map(json.loads, self._cluster._call("GET", f"{self._path}/{kind}?{query}").splitlines())
@@ -154,7 +161,7 @@ class Job:
                 raise DolomedesError("some results cannot be read: " + "; ".join(end["problems"]))
             if not end["more"]:
                 self._check(self.status())
-                time.sleep(POLL_SECONDS)
+                pause(began)
 
     def _check(self, status: dict[str, Any]) -> None:
         if status["state"] == "failed":
@@ -165,6 +172,7 @@ class Job:
 
     def wait(self, *, strict: bool = False) -> Summary:
         """Waits for its end, and warns of an incomplete result, or with `strict` raises `IncompleteError`."""
+        began = time.monotonic()
         while True:
             status = self.status()
             self._check(status)
@@ -172,12 +180,15 @@ class Job:
                 summary = Summary.of(status)
                 summary.report(strict)
                 return summary
-            time.sleep(POLL_SECONDS)
+            pause(began)
 
     def current_items(self, rule: str | None = None) -> Iterator[Item]:
         """The latest version of each item that is not gone. It does not wait for the job's end."""
+        return map(Item.of, self._current(rule))
+
+    def _current(self, rule: str | None) -> Iterator[dict[str, Any]]:
         content = self._cluster._call("GET", f"{self._path}/current?{urlencode({'rule': rule or ''})}")
-        return (Item.of(json.loads(line)) for line in content.splitlines())
+        return read_lines(io.BytesIO(content))
 
     def changes(self, cursor: str = "", *, follow: bool = False, site: str = "", rule: str = "", field: str = "") -> Iterator[Change]:
         """The changes behind a cursor, in order. Without one, it starts with all rows as new. `follow` waits for further rounds."""
@@ -206,12 +217,12 @@ class Job:
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items after the job's end, as a `pyarrow.Table`."""
         self.wait()
-        return to_arrow(self.current_items(rule), self._callbacks.declared(rule))
+        return to_arrow(self._current(rule), self._callbacks.declared(rule))
 
     def to_pandas(self, rule: str | None = None) -> Any:
         """The same as a `pandas.DataFrame`."""
         self.wait()
-        return to_pandas(self.current_items(rule), self._callbacks.declared(rule))
+        return to_pandas(self._current(rule), self._callbacks.declared(rule))
 
     def sites(self) -> list[dict[str, Any]]:
         """Each site as of the last audit, with its `state`, `rows`, `published_at` and `findings`."""

@@ -23,7 +23,7 @@ from ._options import CrawlOptions
 from ._owner import Owner
 from ._page import Callback, Page
 from ._process import Crawler, MemoryFile, binary
-from ._results import Change, Document, Item, Summary
+from ._results import Change, Document, Item, Summary, read_lines
 from ._spider import INLINE_BYTES, Spider, Start, prepare
 from ._tables import to_arrow, to_pandas
 from ._tail import LOOP_END, ROUND_START, Tail
@@ -203,6 +203,9 @@ class Crawl:
 
     def current_items(self, rule: str | None = None) -> Iterator[Item]:
         """After the crawl's end, the latest version of each item that is not gone."""
+        return map(Item.of, self._current(rule))
+
+    def _current(self, rule: str | None) -> Iterator[dict[str, Any]]:
         self.wait()
         if not (self.out / "items.jsonl").exists():
             raise DolomedesError("this crawl has no items; pass parse=... or rules=..., or use .pages()")
@@ -210,12 +213,12 @@ class Crawl:
         is_callback = rule in self._spider.callbacks.by_name
         with _output_of("items", "--allow-incomplete", *([f"--rule={rule}"] if rule and not is_callback else []), str(self.out)) as lines:
             former: Counter[str] = Counter()
-            for line in lines:
-                item = Item.of(json.loads(line))
-                if rule is None and self._spider.rules is not None and item.rule not in self._spider.callbacks.by_name:
-                    former[item.rule] += 1
-                elif rule in (None, item.rule):
-                    yield item
+            has_callbacks = rule is None and self._spider.rules is not None
+            for line in read_lines(lines):
+                if has_callbacks and line["rule"] not in self._spider.callbacks.by_name:
+                    former[line["rule"]] += 1
+                elif rule is None or rule == line["rule"]:
+                    yield line
         for name, count in former.items():
             warnings.warn(
                 f"{count} items of the former callback {name} are left out; rule={name!r} gives them, and fresh=True drops them",
@@ -252,11 +255,11 @@ class Crawl:
 
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items as a `pyarrow.Table`."""
-        return to_arrow(self.current_items(rule), self._spider.callbacks.declared(rule))
+        return to_arrow(self._current(rule), self._spider.callbacks.declared(rule))
 
     def to_pandas(self, rule: str | None = None) -> Any:
         """The current items as a `pandas.DataFrame`."""
-        return to_pandas(self.current_items(rule), self._spider.callbacks.declared(rule))
+        return to_pandas(self._current(rule), self._spider.callbacks.declared(rule))
 
 
 def configured_out(config: str) -> str | None:

@@ -1,5 +1,6 @@
 """Converts items to the tables of Arrow and pandas."""
 
+import itertools
 import json
 import typing
 import warnings
@@ -8,8 +9,8 @@ from datetime import date, datetime
 from decimal import Decimal
 from typing import Any
 
-from ._results import Item
-
+# The parsed lines of items.
+Lines = Iterable[Mapping[str, Any]]
 # The names of a declared type in Arrow and in pandas.
 NAMES = {
     int: ("int64", "int64"),
@@ -38,16 +39,13 @@ def convert(value: Any, kind: Any) -> Any:
     return value
 
 
-def columns(items: Iterable[Item], fields: Mapping[str, Any]) -> dict[str, list[Any]]:
-    table: dict[str, list[Any]] = {name: [] for name in fields}
-    urls: list[str] = []
+def columns(items: Lines, fields: Mapping[str, Any]) -> dict[str, list[Any]]:
+    rows, urls = [], []
     for item in items:
-        for name in item.data:
-            if name not in table:
-                table[name] = [None] * len(urls)
-        for name, values in table.items():
-            values.append(item.data.get(name))
-        urls.append(item.url)
+        rows.append(item["data"])
+        urls.append(item["url"])
+    names = dict.fromkeys(itertools.chain(fields, itertools.chain.from_iterable(rows)))
+    table: dict[str, list[Any]] = {name: [row.get(name) for row in rows] for name in names}
 
     for name, kind in fields.items():
         try:
@@ -73,7 +71,7 @@ def arrow_type(kind: Any) -> Any:
     return pyarrow.type_for_alias(NAMES[kind][0] if isinstance(kind, type) and kind in NAMES else "null")
 
 
-def to_arrow(items: Iterable[Item], fields: Mapping[str, Any] | None = None) -> Any:
+def to_arrow(items: Lines, fields: Mapping[str, Any] | None = None) -> Any:
     """A `pyarrow.Table` with a column for each field, and `_url`. `fields` gives their types. A column of mixed types holds JSON text."""
     import pyarrow
 
@@ -88,16 +86,17 @@ def to_arrow(items: Iterable[Item], fields: Mapping[str, Any] | None = None) -> 
     return pyarrow.table(arrays)
 
 
-def to_pandas(items: Iterable[Item], fields: Mapping[str, Any] | None = None) -> Any:
+def to_pandas(items: Lines, fields: Mapping[str, Any] | None = None) -> Any:
     """The same as a `pandas.DataFrame`."""
     import pandas
 
     fields = fields or {}
     series = {}
     for name, values in columns(items, fields).items():
-        found = {type(value) for value in values if value is not None}
+        types = set(map(type, values))
+        found = types - {type(None)}
         kind = fields.get(name, None if values else str)
-        has_gaps = None in values
+        has_gaps = found != types
         if has_gaps and (found == {int} or (found == {bool} and kind is bool)):
             # By default, a missing value turns integers into floats, which rounds large ids.
             series[name] = pandas.array(values)

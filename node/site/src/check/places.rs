@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, collections::HashMap};
 
+use aho_corasick::AhoCorasick;
 use dolomedes_document::scan::{
     element::{Element, ElementSet},
     tokenizer::Tokenizer,
@@ -61,17 +62,27 @@ impl<'t> Places<'t> {
         places
     }
 
-    /// There are none if only a script has it.
-    pub(super) fn lines_of(&self, reference: &str) -> Vec<usize> {
+    /// The lines of each of the `references`. There are none if only a script has it.
+    pub(super) fn lines_of(&self, references: &[String]) -> Vec<Vec<usize>> {
+        let mut lines =
+            Vec::from_iter(references.iter().map(|it| self.whole.get(it).cloned().unwrap_or_default()));
+        if self.compound.is_empty() {
+            return lines;
+        }
+        // A file has at most 256 MiB, which is far below the limits of an automaton.
+        let Ok(finder) = AhoCorasick::new(references) else { return lines };
+
         let is_border = |it: char| it.is_whitespace() || "\"'=(),".contains(it);
-        let mut lines = self.whole.get(reference).cloned().unwrap_or_default();
-        for (first, text) in self.compound.iter().filter(|_| !reference.is_empty()) {
-            for (at, _) in text.match_indices(reference) {
-                let (before, after) = (&text[..at], &text[at + reference.len()..]);
+        for (first, text) in &self.compound {
+            // The matches come in the order of their ends.
+            let (mut line, mut counted) = (*first, 0);
+            for found in finder.find_overlapping_iter(&**text).filter(|found| !found.is_empty()) {
+                let (before, after) = (&text[..found.start()], &text[found.end()..]);
                 if before.chars().next_back().is_none_or(is_border)
                     && after.chars().next().is_none_or(is_border)
                 {
-                    lines.push(first + newlines(before));
+                    (line, counted) = (line + newlines(&text[counted..found.end()]), found.end());
+                    lines[found.pattern().as_usize()].push(line - newlines(&text[found.range()]));
                 }
             }
         }
@@ -91,6 +102,9 @@ mod tests {
             <style>\np{b:url(x.png)}</style><script>a='x.png'</script>\n<a href='caf&eacute;'>";
         let text = Text::new(html.as_bytes(), Some(Syntax::Html), None, &"http://a.test/".parse().unwrap());
         let places = Places::of(&text);
-        assert_eq!([places.lines_of("x.png"), places.lines_of("café")], [vec![2, 6, 8], vec![9]]);
+        assert_eq!(
+            places.lines_of(&["x.png", "café", "", "ax.png"].map(String::from)),
+            [vec![2, 6, 8], vec![9], vec![], vec![5]]
+        );
     }
 }

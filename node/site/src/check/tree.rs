@@ -1,7 +1,6 @@
 //! Checks a built site on disk, as a static web server would serve it.
 
 use std::{
-    cell::LazyCell,
     collections::{BTreeMap, HashMap, HashSet},
     ffi::OsStr,
     fs::{self, File},
@@ -89,12 +88,18 @@ fn find_pages(path: &Path, above: &mut HashSet<(u64, u64)>, pages: &mut Vec<Path
 
 /// Each reference's target, and its lines if it is broken as it stands.
 fn targets(text: &Text) -> Vec<(Target<'static>, Vec<usize>)> {
-    let places = LazyCell::new(|| Places::of(text));
-    let mut targets = Vec::new();
+    let (mut targets, mut broken, mut references) = (Vec::new(), Vec::new(), Vec::new());
     for reference in text.references() {
         let target = web_target(text, &reference);
-        let is_broken = matches!(&target, Err(Some(fault)) if fault.verdict == Verdict::Broken);
-        targets.push((target, if is_broken { places.lines_of(&reference) } else { Vec::new() }));
+        if matches!(&target, Err(Some(fault)) if fault.verdict == Verdict::Broken) {
+            broken.push(target);
+            references.push(reference);
+        } else {
+            targets.push((target, Vec::new()));
+        }
+    }
+    if !broken.is_empty() {
+        targets.extend(broken.into_iter().zip(Places::of(text).lines_of(&references)));
     }
     targets
 }
@@ -350,15 +355,18 @@ impl Tree {
         let locate = |file: &usize| {
             let (path, name) = &self.files[*file];
             let text = self.layout.read(path)?;
-            let places = Places::of(&text);
-            let mut found = Vec::new();
+            let (mut found, mut references) = (Vec::new(), Vec::new());
             for reference in text.references() {
                 let fault = text.resolve(&reference).ok().and_then(|url| faults.get(&url));
                 if let Some(fault) = fault.filter(|fault| fault.verdict != Verdict::Skipped) {
-                    found.push((fault, name, places.lines_of(&reference)));
+                    found.push(fault);
+                    references.push(reference);
                 }
             }
-            anyhow::Ok(found)
+            let lines = Places::of(&text).lines_of(&references);
+            anyhow::Ok(Vec::from_iter(
+                found.into_iter().zip(lines).map(|(fault, lines)| (fault, name, lines)),
+            ))
         };
         for (fault, name, lines) in
             with_faults.par_iter().map(locate).collect::<anyhow::Result<Vec<_>>>()?.into_iter().flatten()

@@ -1,5 +1,6 @@
 //! The `dolomedes queue` commands. [`output`] formats their output.
 
+mod batch;
 pub(super) mod output;
 mod put;
 mod take;

@@ -20,10 +20,11 @@ use tokio::{
     io::AsyncWriteExt as _,
     process::Command,
     sync::watch,
+    task::spawn_blocking,
     time::{Instant, sleep_until, timeout, timeout_at},
 };
 
-use super::output;
+use super::{batch::BatchSize, output};
 use crate::cli::{
     Exit, Usage,
     child::{Ending, Lease, Leased, force_exit_on_signal},
@@ -34,9 +35,6 @@ use crate::cli::{
 
 /// The exit code that makes a message a dead letter: `EX_DATAERR` from `sysexits.h`.
 const DEAD_LETTER_CODE: i32 = 65;
-/// Keys per claim and messages per key when printing, which is at most 6.4 MiB.
-const KEYS: u64 = 10;
-const PER_KEY: u64 = 10;
 /// The longest poll of one claim.
 const ONE_WAIT: Duration = Duration::from_secs(5);
 /// The shortest lease that leaves time to stop a command gracefully.
@@ -132,9 +130,11 @@ impl CliConsumer {
     /// Consumes until there is nothing left to do, or returns the signal that interrupted it.
     async fn take_all(&mut self) -> anyhow::Result<Option<i32>> {
         let mut left = self.args.limit.unwrap_or(u64::MAX);
+        let mut size = BatchSize::default();
         while left > 0 {
+            let shape = if self.args.command.is_empty() { size.shape(left) } else { (1, 1) };
             let claimed = tokio::select! {
-                claimed = claim(&self.client, &self.args, self.consumer, left) => claimed,
+                claimed = claim(&self.client, &self.args, self.consumer, shape) => claimed,
                 signal = self.signals.next() => return Ok(Some(signal)),
             };
             let (since, claimed) = match claimed {
@@ -148,67 +148,72 @@ impl CliConsumer {
             if claimed.is_empty() {
                 break;
             }
-            for grant in claimed {
-                let lease = grant.lease.clone().unwrap_or_default();
-                // Skip leases that have expired meanwhile.
-                let Some(since) = self.fresh(&lease, since).await? else { continue };
-                left = left.saturating_sub(grant.messages.len() as u64);
-                let stopped = match self.args.command.is_empty() {
-                    true => self.print(grant).await.map(|()| None)?,
-                    false => self.work(grant, since).await?,
-                };
-                if stopped.is_some() {
-                    return Ok(stopped);
+
+            // Skip leases that have expired meanwhile.
+            let (since, grants) = self.fresh(claimed, since).await?;
+            left = left.saturating_sub(grants.iter().map(|grant| grant.messages.len() as u64).sum());
+            if self.args.command.is_empty() {
+                let keys = grants.len() as u64;
+                size.learn(shape.0, keys, self.print(grants, since).await?);
+                continue;
+            }
+            for grant in grants {
+                if let Some(signal) = self.work(grant, since).await? {
+                    return Ok(Some(signal));
                 }
             }
         }
         Ok(None)
     }
 
-    /// Renews a lease requested at `since`, unless that was recent. Returns the start of its TTL, or `None` if it is lost.
-    async fn fresh(&self, lease: &v1::Lease, since: Instant) -> anyhow::Result<Option<Instant>> {
+    /// Renews the leases that were requested at `since`, unless that was recent. Returns the start of their TTL, and the grants
+    /// that still stand.
+    async fn fresh(
+        &self,
+        mut grants: Vec<v1::Grant>,
+        since: Instant,
+    ) -> anyhow::Result<(Instant, Vec<v1::Grant>)> {
         if since.elapsed() < Duration::from_millis(self.args.lease) / RENEWALS_PER_TTL {
-            return Ok(Some(since));
+            return Ok((since, grants));
         }
         let asked = Instant::now();
-        let leases = vec![lease.clone()];
-        let stands = self.client.renew(&self.args.queue, self.consumer, leases, self.args.lease).await?;
-        Ok((stands == [true]).then_some(asked))
+        let stands =
+            self.client.renew(&self.args.queue, self.consumer, leases_of(&grants), self.args.lease).await?;
+        let mut stands = stands.into_iter();
+        grants.retain(|_| stands.next() == Some(true));
+        Ok((asked, grants))
     }
 
-    /// Prints messages, then completes them.
-    async fn print(&mut self, grant: v1::Grant) -> anyhow::Result<()> {
-        let lease = grant.lease.unwrap_or_default();
-        let mut text = Vec::new();
-        for message in &grant.messages {
-            match self.args.json {
-                true => text.extend(output::message(message, &lease.key).to_string().into_bytes()),
-                false => text.extend_from_slice(&message.payload),
-            }
-            text.push(b'\n');
-        }
-        let printed = {
-            let mut out = std::io::stdout().lock();
-            out.write_all(&text).and_then(|()| out.flush())
+    /// Prints messages, then completes them in one call. Returns how long the reader took.
+    async fn print(&mut self, grants: Vec<v1::Grant>, since: Instant) -> anyhow::Result<Duration> {
+        let (began, ttl) = (Instant::now(), Duration::from_millis(self.args.lease));
+        let texts = Vec::from_iter(grants.iter().map(|grant| text_of(grant, self.args.json)));
+        // The reader may take longer than a lease lasts.
+        let writing = spawn_blocking(move || write_out(&texts));
+        let (renewed, _) = watch::channel(since + ttl);
+        let (printed, written) = tokio::select! {
+            written = writing => written?,
+            never = keep_alive(&self.client, &self.args.queue, self.consumer, leases_of(&grants), ttl, renewed) => match never {},
         };
-        let outcome = match printed {
-            Ok(()) => Outcome::Done(v1::Done {}),
-            Err(_) => untried("not printed"),
-        };
-        self.complete(lease, &grant.messages, outcome).await?;
-        printed.context("cannot write to standard output")
+        let taken = began.elapsed();
+
+        let outcome = |at| if at < printed { Outcome::Done(v1::Done {}) } else { untried("not printed") };
+        self.complete(grants.into_iter().enumerate().map(|(at, grant)| (grant, outcome(at))).collect())
+            .await?;
+        written.context("cannot write to standard output")?;
+        Ok(taken)
     }
 
     /// Runs the command for a message whose lease TTL started at `since`. Returns any signal received meanwhile.
     async fn work(&mut self, grant: v1::Grant, since: Instant) -> anyhow::Result<Option<i32>> {
-        let lease = grant.lease.unwrap_or_default();
+        let lease = grant.lease.clone().unwrap_or_default();
         let [message] = &grant.messages[..] else { return Ok(None) };
         let ttl = Duration::from_millis(self.args.lease);
         let (renewed, until) = watch::channel(since + ttl);
         let child = match self.start(&lease, message, Lease { until, ttl }) {
             Ok(child) => child,
             Err(error) => {
-                self.complete(lease, &grant.messages, untried("not started")).await?;
+                self.complete(vec![(grant, untried("not started"))]).await?;
                 return Err(error);
             }
         };
@@ -221,7 +226,7 @@ impl CliConsumer {
         };
         let ending = tokio::select! {
             ending = child.finish(self.signals.next(), on_loss) => ending?,
-            never = keep_alive(&self.client, &self.args.queue, self.consumer, &lease, ttl, renewed) => match never {},
+            never = keep_alive(&self.client, &self.args.queue, self.consumer, vec![lease], ttl, renewed) => match never {},
         };
         let ended = match ending {
             Ending::Exited(ended) => ended,
@@ -235,7 +240,7 @@ impl CliConsumer {
                     Some(0 | DEAD_LETTER_CODE) => outcome(ended),
                     _ => untried("stopped"),
                 };
-                self.complete(lease, &grant.messages, outcome).await?;
+                self.complete(vec![(grant, outcome)]).await?;
                 return Ok(Some(signal));
             }
         };
@@ -244,10 +249,10 @@ impl CliConsumer {
         if let Some(2 | 15) = ended.signal()
             && let Ok(signal) = timeout(SIGNAL_TIMEOUT, self.signals.next()).await
         {
-            self.complete(lease, &grant.messages, untried("stopped")).await?;
+            self.complete(vec![(grant, untried("stopped"))]).await?;
             return Ok(Some(signal));
         }
-        self.complete(lease, &grant.messages, outcome(ended)).await?;
+        self.complete(vec![(grant, outcome(ended))]).await?;
         Ok(None)
     }
 
@@ -278,46 +283,80 @@ impl CliConsumer {
         Ok(child)
     }
 
-    /// Reports one outcome for all messages of a lease, and releases it.
-    async fn complete(
-        &mut self,
-        lease: v1::Lease,
-        messages: &[v1::Message],
-        outcome: Outcome,
-    ) -> anyhow::Result<()> {
-        let result = |message: &v1::Message| v1::Result {
-            id: message.id,
-            attempt: message.attempt,
-            outcome: Some(outcome.clone()),
-        };
-        let results = messages.iter().map(result).collect();
-        let completion = v1::Completion { lease: Some(lease), results, release: true, hold_ms: None };
-        let reply = self.client.complete(&self.args.queue, self.consumer, vec![completion]).await?;
-        let verdicts = reply.verdicts.iter().flat_map(|verdict| verdict.accepted.iter().zip(&verdict.dead));
-        for (message, (accepted, dead)) in messages.iter().zip(verdicts) {
-            let id = output::id(message.id);
-            match (accepted, dead, &outcome) {
-                (false, ..) => {
-                    eprintln!(
-                        "dolomedes: the lease on message {id} expired before its result arrived, so it may be redelivered; raise --lease"
-                    );
-                    self.late = true;
-                }
-                (
-                    true,
-                    true,
-                    Outcome::Retry(v1::Retry { reason, .. }) | Outcome::Dead(v1::GiveUp { reason }),
-                ) => {
-                    eprintln!(
-                        "dolomedes: message {id} is a dead letter after {}: {reason}",
-                        output::count(message.attempt.into(), "attempt")
-                    );
-                }
-                _ => {}
+    /// Reports one outcome for all messages of each lease, and releases the leases.
+    async fn complete(&mut self, ended: Vec<(v1::Grant, Outcome)>) -> anyhow::Result<()> {
+        let mut completions = Vec::new();
+        for (grant, outcome) in &ended {
+            let result = |message: &v1::Message| v1::Result {
+                id: message.id,
+                attempt: message.attempt,
+                outcome: Some(outcome.clone()),
+            };
+            let results = grant.messages.iter().map(result).collect();
+            completions.push(v1::Completion {
+                lease: grant.lease.clone(),
+                results,
+                release: true,
+                hold_ms: None,
+            });
+        }
+        let reply = self.client.complete(&self.args.queue, self.consumer, completions).await?;
+
+        for ((grant, outcome), verdict) in ended.iter().zip(&reply.verdicts) {
+            for ((message, accepted), dead) in grant.messages.iter().zip(&verdict.accepted).zip(&verdict.dead)
+            {
+                self.late |= !accepted;
+                report(message, outcome, *accepted, *dead);
             }
         }
         Ok(())
     }
+}
+
+fn report(message: &v1::Message, outcome: &Outcome, is_accepted: bool, is_dead: bool) {
+    if !is_accepted {
+        eprintln!(
+            "dolomedes: the lease on message {} expired before its result arrived, so it may be redelivered; raise --lease",
+            output::id(message.id)
+        );
+    } else if is_dead
+        && let Outcome::Retry(v1::Retry { reason, .. }) | Outcome::Dead(v1::GiveUp { reason }) = outcome
+    {
+        let attempts = output::count(message.attempt.into(), "attempt");
+        eprintln!(
+            "dolomedes: message {} is a dead letter after {attempts}: {reason}",
+            output::id(message.id)
+        );
+    }
+}
+
+fn leases_of(grants: &[v1::Grant]) -> Vec<v1::Lease> {
+    grants.iter().map(|grant| grant.lease.clone().unwrap_or_default()).collect()
+}
+
+/// A line for each message.
+fn text_of(grant: &v1::Grant, as_json: bool) -> Vec<u8> {
+    let key = grant.lease.as_ref().map_or_default(|lease| lease.key.clone());
+    let mut text = Vec::new();
+    for message in &grant.messages {
+        match as_json {
+            true => text.extend(output::message(message, &key).to_string().into_bytes()),
+            false => text.extend_from_slice(&message.payload),
+        }
+        text.push(b'\n');
+    }
+    text
+}
+
+/// Also returns how many of the `texts` were written whole. Blocks.
+fn write_out(texts: &[Vec<u8>]) -> (usize, std::io::Result<()>) {
+    let mut out = std::io::stdout().lock();
+    for (at, text) in texts.iter().enumerate() {
+        if let Err(error) = out.write_all(text).and_then(|()| out.flush()) {
+            return (at, Err(error));
+        }
+    }
+    (texts.len(), Ok(()))
 }
 
 /// Returns the start of the leases' TTL and the next grants, which are empty if the wait timed out.
@@ -325,11 +364,9 @@ async fn claim(
     client: &Client,
     args: &TakeArgs,
     consumer: v1::Consumer,
-    left: u64,
+    (keys, per_key): (u64, u64),
 ) -> Result<(Instant, Vec<v1::Grant>), ClientError> {
     let end = Instant::now() + Duration::from_millis(args.wait);
-    let per_key = if args.command.is_empty() { PER_KEY.min(left) } else { 1 };
-    let keys = if args.command.is_empty() { KEYS.min(left / per_key) } else { 1 };
     loop {
         let wait = match args.follow {
             true => ONE_WAIT,
@@ -351,13 +388,13 @@ async fn claim(
     }
 }
 
-/// Renews a lease and publishes its end, until it is lost. The TTL is counted from when a renewal is sent, so it ends here before
-/// it does in the cluster.
+/// Renews leases and publishes their end, until all are lost. The TTL is counted from when a renewal is sent, so it ends here
+/// before it does in the cluster.
 async fn keep_alive(
     client: &Client,
     queue: &str,
     consumer: v1::Consumer,
-    lease: &v1::Lease,
+    leases: Vec<v1::Lease>,
     ttl: Duration,
     renewed: watch::Sender<Instant>,
 ) -> Infallible {
@@ -366,9 +403,9 @@ async fn keep_alive(
     loop {
         sleep_until(next).await;
         let asked = Instant::now();
-        let renewing = client.renew(queue, consumer, vec![lease.clone()], ttl.as_millis() as u64);
+        let renewing = client.renew(queue, consumer, leases.clone(), ttl.as_millis() as u64);
         match timeout_at(until, renewing).await {
-            Ok(Ok(stands)) if stands == [true] => {
+            Ok(Ok(stands)) if stands.contains(&true) => {
                 until = asked + ttl;
                 renewed.send_replace(until);
             }

@@ -10,6 +10,7 @@ use dolomedes_netproto::wire::v1::{ReadResultsReply, ResultKind, ResultLine};
 use dolomedes_results::Item;
 use dolomedes_sink::sink::{self, table_file};
 use http::header;
+use regex::bytes::{Regex, RegexBuilder};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -80,32 +81,40 @@ pub(super) struct Download {
     format: Format,
 }
 
-/// Which lines are wanted. An empty text accepts all.
+/// Which lines are wanted. An empty `error` or `rule` accepts all.
 #[derive(Clone)]
 struct Filter {
     kind: Kind,
-    /// In lower case.
-    text: String,
+    /// Finds the text of `q` in any case.
+    text: Option<Regex>,
+    /// Whether JSON writes that text as it is, so that a line without it need not be parsed.
+    is_verbatim: bool,
     error: String,
     rule: String,
 }
 
 impl Filter {
     fn new(kind: Kind, text: &str, error: String, rule: String) -> Result<Self, Error> {
+        let is_verbatim = !text.contains(|c: char| c == '"' || c == '\\' || c.is_control());
+        let pattern = || RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
+        let text = (!text.is_empty()).then(pattern).transpose().map_err(|_| Error::bad("`q` is too long"))?;
         match kind {
             Kind::Pages if !rule.is_empty() => Err(Error::bad("`rule` applies only to items")),
             Kind::Items if !["", "any"].contains(&error.as_str()) => {
                 Err(Error::bad("items have no error codes; use `error=any`"))
             }
-            _ => Ok(Self { kind, text: text.to_lowercase(), error, rule }),
+            _ => Ok(Self { kind, text, is_verbatim, error, rule }),
         }
     }
 
     fn is_empty(&self) -> bool {
-        self.text.is_empty() && self.error.is_empty() && self.rule.is_empty()
+        self.text.is_none() && self.error.is_empty() && self.rule.is_empty()
     }
 
     fn accepts(&self, line: &[u8]) -> bool {
+        if self.is_verbatim && self.text.as_ref().is_some_and(|text| !text.is_match(line)) {
+            return false;
+        }
         // A line that nests too deeply to parse is shown rather than hidden.
         let Ok(line) = serde_json::from_slice::<Value>(line) else { return true };
         let has_error = match self.error.as_str() {
@@ -121,17 +130,17 @@ impl Filter {
         };
         has_error
             && (self.rule.is_empty() || line["rule"] == self.rule)
-            && searched.iter().any(|key| contains(&line[key], &self.text))
+            && self.text.as_ref().is_none_or(|text| searched.iter().any(|key| contains(&line[key], text)))
     }
 }
 
-fn contains(value: &Value, text: &str) -> bool {
+fn contains(value: &Value, text: &Regex) -> bool {
     match value {
         Value::Null => false,
-        Value::String(own) => own.to_lowercase().contains(text),
+        Value::String(own) => text.is_match(own.as_bytes()),
         Value::Array(values) => values.iter().any(|value| contains(value, text)),
         Value::Object(members) => members.values().any(|value| contains(value, text)),
-        other => other.to_string().contains(text),
+        other => text.is_match(other.to_string().as_bytes()),
     }
 }
 
