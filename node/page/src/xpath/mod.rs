@@ -4,6 +4,22 @@
 //! not used: they compare incorrectly, sorting one walks the whole document, and an axis can be neither cut short nor
 //! interrupted. Location paths and other node-set operations are rewritten into calls of a registered function, which
 //! answers from a table of nodes in document order. An expression that is only such a call skips sxd-xpath.
+//!
+//! We follow the specification where lxml 6.2 (libxml2 2.14) does not:
+//!
+//! | Expression | Here | lxml |
+//! |---|---|---|
+//! | `number('1e3')` | NaN | 1000 |
+//! | `1e3` | Syntax error | 1000 |
+//! | `string(1 div 3)` | 16 digits | 15 digits |
+//! | `string(12345678901)`, `string(0.000001)` | No exponent | `1.2345678901e+10`, `1e-06` |
+//! | `@a/following::*` | Includes the element's descendants | Skips them |
+//! | `namespace::*` under `xmlns=""` | No default namespace node | One extra node |
+//! | `id(' x')` | Ignores the leading space | Finds nothing |
+//! | `id('y x')[1]` | First in the document | First in the argument |
+//! | `position()` outside a predicate | 1 | Error |
+//! | `/` | The root node | Empty list |
+//! | `(/) = 'x'` on an HTML page whose text is `x` | True | False |
 
 mod axes;
 mod compare;

@@ -1,4 +1,7 @@
 //! Parses XML with namespaces and internal entities.
+//!
+//! HTML entities and undeclared prefixes are accepted, because both faults are common. External DTDs, parameter entities and
+//! attribute defaults are ignored, and a reference to an external entity is an error.
 
 use std::borrow::Cow;
 use std::collections::HashMap;

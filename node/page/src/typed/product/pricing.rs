@@ -1,4 +1,7 @@
 //! Decides a product's price, between the declared ones and those that the page shows.
+//!
+//! The declared price stands if the page shows none, or several with the same claim. A declared net price yields to the shown one
+//! with tax. A price of 0 counts only if the page both declares and shows it.
 
 use super::price::{Own, Price, Prices};
 use super::variants::{Range, Variant};
