@@ -1,4 +1,7 @@
 //! What clients ask about the cluster. A node answers from what it knows, also without a leader.
+//!
+//! `MemberList` has no client URL for a node that is down or has no etcd port. Without TLS, `etcdctl endpoint status` of release
+//! 3.4 needs its endpoints without `http://`. Otherwise it sends an invalid host name, and gets `PROTOCOL_ERROR`.
 
 use std::time::Duration;
 

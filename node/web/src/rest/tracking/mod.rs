@@ -1,5 +1,7 @@
 //! Firecrawl's format `changeTracking`. It compares scrapes and crawls that have no job in common, so the last versions of each
 //! page are kept in checkpoints of their own.
+//!
+//! The checkpoints hold the versions of about half a million pages, and up to 2 GiB of their compressed text for `git-diff`.
 
 mod memory;
 

@@ -1,4 +1,7 @@
 //! Applies the calls of [`crate::command::kv`]. A call is first evaluated without any effect, so one that fails changes nothing.
+//!
+//! History begins with the first call on an etcd port. A key that was changed before it has version 2, however often it was
+//! changed. `Compact` only hides older revisions from these calls, so a watch of the registry still sees them.
 
 mod draft;
 mod range;
