@@ -1,4 +1,7 @@
 //! Named TLS profiles: what the ClientHello offers, and in which order. Plain data.
+//!
+//! No profile can reproduce a browser's JA3 or JA4 fingerprint. rustls shuffles the extensions of each ClientHello, and cannot send
+//! GREASE suites or groups, padding, ALPS, CBC ciphers, RSA key exchange, or TLS 1.0 and 1.1.
 
 use rustls::SupportedCipherSuite;
 use rustls::crypto::aws_lc_rs::cipher_suite::*;

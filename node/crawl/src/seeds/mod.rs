@@ -1,7 +1,7 @@
 //! Seed files: lists of start URLs, streamed in bounded memory.
 //!
 //! `lines` decompresses and decodes the input, `table` finds the URL column of a CSV file, `field` turns one value
-//! into a URL, and `reader` combines them. The accepted formats are described in docs/configuration.md.
+//! into a URL, and `reader` combines them. The accepted formats are described in docs/crawling.md.
 
 mod field;
 mod lines;
