@@ -1,5 +1,8 @@
 //! Decides from what a pass over a site has seen which items are gone, which pages to read again, and which sites are published.
 //! Every file is a core; `crawl::reconcile` does the I/O. docs/recrawl.md describes the rules.
+//!
+//! It runs on one node, with about 25 bytes of memory for each item, 150 for each page and 1 kB for each site. An entry that moves to
+//! a page that the round has already read is gone until the next round, unless a second reading finds it.
 
 mod absences;
 mod audit;

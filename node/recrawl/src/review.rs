@@ -2,6 +2,8 @@
 //! ask for each key whether it is gone.
 //!
 //! Reconciliation sets dead URLs aside, because only it knows that no page links to them.
+//! A URL is dead if it is unlinked and is not found, answers 401, 403 or 451 twice in a row, has only ever failed, or redirects to a
+//! page that is crawled anyway. One that dies before round 2 is requested in rounds 2, 4, 8, 16 and 32, and then no more.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,4 +1,5 @@
 //! The current items in a crawl's output, found with bounded memory: the latest published line of each id, unless that says `gone`.
+//! It needs 33 bytes in `TMPDIR` for each line of the output.
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,5 @@
 //! `--keep` for an embedded crawl.
+//! Under `--every`, the crawl pauses to prune after each eighth of the age to keep, and at least daily.
 
 use std::{convert::Infallible, future::pending};
 

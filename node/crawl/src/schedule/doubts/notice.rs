@@ -3,6 +3,9 @@
 //! When several URLs give one answer, two pages that were good are requested again. If they give the answer too, the host is
 //! blocked. Otherwise one of those URLs is requested again, which shows a notice that has passed. What remains are aliases and
 //! the site's own "not found" page.
+//!
+//! A notice that has ended before the probe is missed if the crawl has credentials, because a second request could repeat an action.
+//! It is also missed if it was a redirect that could be a cookie check.
 
 use dolomedes_raft::command::rounds::Fingerprint;
 

@@ -1,5 +1,7 @@
 //! The node or the site? A node with a [`Symptom`] *refers* the host: it releases the lease, and declines it for a while. If the
 //! next node has no such symptom, the first loses the host for the round. One site's refusal is never a symptom.
+//!
+//! Only one other node is asked, and it may be on the same network. A web filter may go unnoticed if other sites work in between.
 
 use dolomedes_raft::command::rounds::Fingerprint;
 

@@ -1,5 +1,7 @@
 //! Retention. The lines before a cutoff are reduced to those that still held at that time, so every reader sees the same state
 //! then and later. A standalone crawl rewrites its files, and the part of a job gets a new [base](crate::part::Base).
+//! Pruning needs about 500 bytes of memory for each URL or item. The results of a removed node, and those restored from a snapshot,
+//! are not pruned any further.
 
 mod archive;
 mod cutoff;
