@@ -1,4 +1,6 @@
 //! Reads `--schedule`, `--timezone` and `--expire-after`. A core.
+//!
+//! If daylight saving time skips a fixed time, its round starts at the end of the gap. If the time occurs twice, only the first counts.
 
 use std::fmt;
 
