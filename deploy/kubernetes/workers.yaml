@@ -61,7 +61,7 @@ spec:
         - {name: data, emptyDir: {}}
         - {name: tmp, emptyDir: {}}
 ---
-# Needs an external metrics adapter; see docs/scaling.md.
+# Needs an external metrics adapter; see docs/cluster.md.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:

@@ -17,7 +17,7 @@ from tasks.harness import Folder
 THEMES = Path.home() / ".cache/dolomedes-themes/bin"
 TOOLS = Path.home() / ".cache/dolomedes-manuals"
 MANUAL = Path(__file__).parents[2] / "docs"
-PAGES = ["tasks", "consent", "backups", "rendering", "output", "why"]
+PAGES = ["cookbook", "crawling", "guarantees", "output", "completeness"]
 # Each generator writes these into one page as they are.
 PLANTED = """
 <p><a href="/lost.html">a</a> <a href="/lost/">b</a> <a href="/#nowhere">c</a> <a href="#neither">d</a> <img src="/lost.png" alt="e" /></p>

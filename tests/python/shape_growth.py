@@ -24,7 +24,7 @@ NOT_COMPARED = {
     "bench sink": "it needs a database, whose tests read its JSON",
     "generate man": "its pages are for people",
 }
-# Wrong results of a release. docs/upgrading.md has the step to take.
+# Wrong results of a release. The changelog has the step to take.
 CORRECTED = re.compile(r"sqlite \w+ \.\w+: (NoneType or )?float became (NoneType or )?int$")
 
 

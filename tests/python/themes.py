@@ -12,7 +12,7 @@ from kit import NOT_FOUND, Response, Site, dolomedes, temporary_directory
 from render.harness import LOCAL, crawl, rule_file
 
 TOOLS = Path.home() / ".cache/dolomedes-themes/bin"
-MANUAL = sorted(path for path in (Path(__file__).parents[2] / "docs").glob("*.md") if path.stem != "commands")[:16]
+MANUAL = sorted(path for path in (Path(__file__).parents[2] / "docs").glob("*.md") if path.stem != "commands")
 # The element that holds each theme's text.
 THEMES = {
     "alabaster": "div.body",

@@ -1,7 +1,7 @@
 """Generates XPath 1.0 cases with lxml's answers: xpath_cases.py SEED COUNT.
 
 Prints one JSON line per document: [is_html, source, [[context, expression, answer], ...]]. A node is its position in
-document order. The grammar avoids the places where lxml departs from the specification, which docs/xpath.md lists.
+document order. The grammar avoids the places where lxml departs from the specification, which node/page/src/xpath/mod.rs lists.
 """
 
 import json

@@ -5,17 +5,20 @@ use dolomedes_page::document::Page;
 use dolomedes_rules::{Request, RuleSet, compile::SOURCE_KEYS, rule::Rule, yaml::Yaml};
 
 use super::{
+    confine::Confiner,
     learn,
     repair::{Repair, keys_of, settings_of, widen_marks, write},
     rewrite::flow,
     trial::{Trial, is_missing},
 };
 
-/// The amended text of a rule file, and what has been done. Needs the same stack as [`dolomedes_rules::extract`].
+/// The amended text of a rule file, and what has been done. The `others` are pages that had no item. Needs the same stack as
+/// [`dolomedes_rules::extract`].
 pub fn amend(
     text: &str,
     page: &Page<'_>,
     examples: &[(String, String)],
+    others: &[Page<'_>],
 ) -> Result<(String, Vec<Repair>), String> {
     let set = RuleSet::parse(text).map_err(|error| error.to_string())?;
     let file = Yaml::parse(text).map_err(|error| error.to_string())?;
@@ -25,7 +28,7 @@ pub fn amend(
     let field_yaml = |name: &str| yaml.get("fields")?.get(name);
 
     let mut each = yaml.get("each").map(keys_of);
-    let learnt = learn::from_examples(page, examples, &[], Some(each.is_some()))?;
+    let mut learnt = learn::from_examples(page, examples, &[], Some(each.is_some()))?;
     if each.is_some() && learnt.each.is_none() {
         return Err(format!(
             "rule `{}` reads a list; give values of one entry on a page with a list",
@@ -37,6 +40,19 @@ pub fn amend(
         let rows = Trial::new(&settings, each.as_deref(), fields)?.rows(page);
         Some(rows.iter().flatten().filter(|value| !is_missing(value)).count())
     };
+
+    let pages = [*page];
+    let confiner = each.is_none().then_some(Confiner {
+        position,
+        rule,
+        yaml,
+        settings: &settings,
+        pages: &pages,
+        others,
+    });
+    if let Some(confiner) = &confiner {
+        confiner.bind(learnt.fields.iter_mut().map(|field| (&*field.name, &mut field.selector)).collect());
+    }
 
     let mut amended = text.to_owned();
     let mut results = Vec::new();
@@ -72,7 +88,10 @@ pub fn amend(
     }
 
     let selectors = Vec::from_iter(learnt.each.into_iter().chain(selectors));
-    results.extend(widen_marks(&mut amended, (position, rule, yaml), &selectors, &[*page]));
+    results.extend(widen_marks(&mut amended, (position, rule, yaml), &selectors, &pages));
+    if let Some(confiner) = &confiner {
+        confiner.exclude_others(&mut amended, &mut results);
+    }
     Ok((amended, results))
 }
 

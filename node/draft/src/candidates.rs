@@ -211,7 +211,10 @@ pub(super) fn has_rival_price<'a>(document: &Document<'a>, scope: &Node<'a>, wan
             .take_while(|it| *it != root)
         {
             let neighbours = element.prev_siblings().take(4).chain(element.next_siblings().take(4));
-            let small = neighbours.filter(|it| it.descendants().nth(20).is_none());
+            // The frame of a page has amounts of its own, such as that for free shipping.
+            let is_frame =
+                |it: &Element<'_>| matches!(tag(it.value()), "footer" | "header" | "nav" | "aside");
+            let small = neighbours.filter(|it| it.descendants().nth(20).is_none() && !is_frame(it));
             if small.flat_map(|it| it.descendants()).any(|it| it.value().is_element() && holds_rival(it)) {
                 return true;
             }

@@ -168,7 +168,7 @@ pub(super) fn from_examples(
     let language =
         with_root(page, |document, root| super::css::language(document.as_html(&root)?).map(str::to_owned));
     let language =
-        language.ok_or("the page is neither HTML nor JSON; write `xpath` rules (see docs/extraction.md)")?;
+        language.ok_or("the page is neither HTML nor JSON; write `xpath` rules (see docs/rules.md)")?;
     let mut wanted = Vec::new();
     for (name, text) in examples {
         wanted.push(Example {

@@ -5,6 +5,7 @@
 mod amend;
 mod blocks;
 mod candidates;
+mod confine;
 mod css;
 mod fallback;
 mod json;
@@ -29,6 +30,7 @@ pub use self::{
     amend::amend,
     fallback::keep_old_selectors,
     repair::{Repair, Sample, repair},
+    sampling::overviews,
     spider::{Draft, Tried},
 };
 
@@ -123,13 +125,13 @@ fn propose(page: &Page<'_>) -> Result<(Vec<Rule>, &'static str), String> {
                  of the JSON that it loads"
             } else {
                 "the page has no JSON-LD about its subject and no block that repeats three times; try a page with a \
-                 list, or write the fields by hand (see docs/extraction.md)"
+                 list, or write the fields by hand (see docs/rules.md)"
             };
             (rules, advice)
         }
         _ => (
             Vec::new(),
-            "the page is neither HTML nor JSON; for XML, write `xpath` rules (see docs/extraction.md)",
+            "the page is neither HTML nor JSON; for XML, write `xpath` rules (see docs/rules.md)",
         ),
     };
     outline::make_names_unique(&mut rules);

@@ -102,17 +102,21 @@ fn anchor<'a>(
     value: Element<'a>,
 ) -> Option<(Element<'a>, String)> {
     let shared = value.ancestors().skip_while(|it| !heading.ancestors().any(|other| other == *it));
-    for element in shared.take_while(|it| !matches!(tag(it.value()), "body" | "html")) {
-        let id = attribute(element.value(), "id").filter(|id| css::is_stable(id));
-        let mut steps = Vec::from_iter(css::classes(element).map(|class| css::step(element, Some(class))));
-        // Later classes often name the item's category or its state.
-        steps.truncate(1);
-        steps.extend(id.map(|id| format!("#{}", css::identifier(id))));
-        if let Some(step) = steps.into_iter().find(|step| css::select(document, root, step) == [element]) {
-            return Some((element, step));
-        }
-    }
-    None
+    let mut shared = shared.take_while(|it| !matches!(tag(it.value()), "body" | "html"));
+    shared.find_map(|element| Some((element, unique_step(document, root, element)?)))
+}
+
+/// The class or id that selects `element` alone.
+pub(super) fn unique_step<'a>(
+    document: &'a Document<'a>,
+    root: Element<'a>,
+    element: Element<'a>,
+) -> Option<String> {
+    // Later classes often name the item's category or its state.
+    let class = css::classes(element).next().map(|class| css::step(element, Some(class)));
+    let id = attribute(element.value(), "id").filter(|id| css::is_stable(id));
+    let mut steps = class.into_iter().chain(id.map(|id| format!("#{}", css::identifier(id))));
+    steps.find(|step| css::select(document, root, step) == [element])
 }
 
 /// The selectors of the linked blocks in which these selectors match more than once on some page.
@@ -169,8 +173,8 @@ fn marks_items(element: &str, values: &[&str], page: &Page<'_>, others: &[Page<'
     is_confirmed
 }
 
-/// A selector for some elements that the sampled pages of items have, and that the `others` lack.
-pub(super) fn marks(page: &Page<'_>, others: &[Page<'_>]) -> Option<String> {
+/// A selector for some elements that all the pages of `items` have, and that the `others` lack.
+pub(super) fn marks(items: &[Page<'_>], others: &[Page<'_>]) -> Option<String> {
     const MAX_MARKS: usize = 4;
     const MAX_ELEMENTS: usize = 5_000;
     let names = |page: &Page<'_>| {
@@ -189,15 +193,14 @@ pub(super) fn marks(page: &Page<'_>, others: &[Page<'_>]) -> Option<String> {
     };
 
     let mut seen = HashSet::new();
-    let mut marks = names(page);
+    let mut marks = names(items.first()?);
     marks.retain(|mark| seen.insert(mark.clone()));
-    let mut has_other_kind = false;
-    for other in others {
-        let is_item = sampling::are_siblings(page.url, other.url);
-        let names = HashSet::<String>::from_iter(names(other));
-        marks.retain(|mark| names.contains(mark) == is_item);
-        has_other_kind |= !is_item;
+    for (pages, is_wanted) in [(&items[1..], true), (others, false)] {
+        for page in pages {
+            let names = HashSet::<String>::from_iter(names(page));
+            marks.retain(|mark| names.contains(mark) == is_wanted);
+        }
     }
     marks.truncate(MAX_MARKS);
-    (has_other_kind && !marks.is_empty()).then(|| marks.join(", "))
+    (!others.is_empty() && !marks.is_empty()).then(|| marks.join(", "))
 }

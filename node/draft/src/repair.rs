@@ -16,11 +16,10 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::{
-    candidates::{self, Candidate, Wanted, is_same, names_former},
+    candidates::{self, Candidate, Rank, Wanted, is_same, names_former},
+    confine::Confiner,
     css,
-    learn::STRUCK_OUT,
     outline::{quote, split_css},
-    own,
     rewrite::{self, flow},
     trial::{MAX_CANDIDATES, Trial, is_missing, with_root},
 };
@@ -64,8 +63,13 @@ impl Repair {
     }
 }
 
-/// The repaired text of a rule file, and what has been done. Needs the same stack as [`dolomedes_rules::extract`].
-pub fn repair(text: &str, samples: &[Sample<'_>]) -> Result<(String, Vec<Repair>), String> {
+/// The repaired text of a rule file, and what has been done. The `others` are pages that had no item. Needs the same stack as
+/// [`dolomedes_rules::extract`].
+pub fn repair(
+    text: &str,
+    samples: &[Sample<'_>],
+    others: &[Page<'_>],
+) -> Result<(String, Vec<Repair>), String> {
     let set = RuleSet::parse(text).map_err(|error| error.to_string())?;
     let file = Yaml::parse(text).map_err(|error| error.to_string())?;
     let mut repaired = text.to_owned();
@@ -79,9 +83,26 @@ pub fn repair(text: &str, samples: &[Sample<'_>]) -> Result<(String, Vec<Repair>
         }
         let pages = Vec::from_iter(samples.iter().map(|sample| sample.page));
         let settings = settings_of(&file, yaml);
-        let mut learner = Learner { rule, yaml, settings, each: yaml.get("each").map(keys_of), samples };
+        let each = yaml.get("each").map(keys_of);
+        let confiner = each.is_none().then_some(Confiner {
+            position,
+            rule,
+            yaml,
+            settings: &settings,
+            pages: &pages,
+            others,
+        });
+        let mut learner = Learner { rule, yaml, settings: &settings, each, samples };
+        let mut outcomes = learner.run();
+        if let Some(confiner) = &confiner {
+            let learnt = outcomes
+                .iter_mut()
+                .filter_map(|(name, outcome)| Some(((*name)?, &mut outcome.as_mut().ok()?.0)));
+            confiner.bind(learnt.collect());
+        }
+
         let mut learnt = Vec::new();
-        for (field, outcome) in learner.run() {
+        for (field, outcome) in outcomes {
             let path = if field.is_none() { vec!["each"] } else { vec!["fields", field.unwrap_or_default()] };
             let outcome = outcome.and_then(|(keys, evidence)| {
                 write(&mut repaired, position, &path, &keys)?;
@@ -91,6 +112,9 @@ pub fn repair(text: &str, samples: &[Sample<'_>]) -> Result<(String, Vec<Repair>
             results.push(Repair::new(rule, field.unwrap_or("each"), outcome));
         }
         results.extend(widen_marks(&mut repaired, (position, rule, yaml), &learnt, &pages));
+        if let Some(confiner) = &confiner {
+            confiner.exclude_others(&mut repaired, &mut results);
+        }
         if learner.has_lost_links() {
             let reason = "it selects no link on these pages; check it by hand".to_owned();
             results.push(Repair::new(rule, "follow", Err(reason)));
@@ -187,7 +211,7 @@ impl Score {
 struct Learner<'l> {
     rule: &'l Rule,
     yaml: &'l Yaml,
-    settings: String,
+    settings: &'l str,
     each: Option<String>,
     samples: Vec<&'l Sample<'l>>,
 }
@@ -218,45 +242,7 @@ impl<'l> Learner<'l> {
         for field in fields.into_iter().filter(|field| !self.works(field)) {
             outcomes.push((Some(&*field.name), self.learn(field)));
         }
-        self.rebind(&mut outcomes);
         outcomes
-    }
-
-    /// Binds the new selectors to the item's element, if the old ones were, and if that changes none of their values.
-    fn rebind(&self, outcomes: &mut [(Option<&'l str>, Outcome)]) {
-        let old_css = |field: &Field| self.field_yaml(field)?.get("css")?.json().as_str().map(str::to_owned);
-        let fields = Vec::from_iter(self.rule.written_fields());
-        let mut selectors = Vec::from_iter(fields.iter().map(|field| old_css(field)));
-        if self.each.is_some() || !selectors.iter().flatten().any(|css| css.trim().contains([' ', '>'])) {
-            return;
-        }
-
-        let mut learnt = Vec::new();
-        for (name, outcome) in outcomes {
-            let (Some(at), Ok((keys, _))) =
-                (fields.iter().position(|field| Some(&*field.name) == *name), outcome)
-            else {
-                continue;
-            };
-            let guard = selectors[at]
-                .as_ref()
-                .is_some_and(|old| old.contains(STRUCK_OUT))
-                .then(|| format!(":not({STRUCK_OUT})"));
-            selectors[at] = split_css(keys).map(|(css, _)| css.to_owned() + &guard.unwrap_or_default());
-            learnt.push((at, keys));
-        }
-
-        let pages = Vec::from_iter(self.samples.iter().map(|sample| sample.page));
-        let selectors = Vec::from_iter(selectors.iter().map(Option::as_deref));
-        let Some(binding) = own::bind(&selectors, &pages[0], &pages[1..]) else { return };
-        for (at, keys) in learnt {
-            let (Some(css), Some((_, options))) = (&binding.selectors[at], split_css(keys)) else { continue };
-            let bound = format!("css: {}{options}", quote(css));
-            let Some(columns) = self.columns(None, &[keys.clone(), bound.clone()]) else { continue };
-            if columns.iter().all(|page| page[0] == page[1]) {
-                *keys = bound;
-            }
-        }
     }
 
     fn field_yaml(&self, field: &Field) -> Option<&'l Yaml> {
@@ -274,7 +260,7 @@ impl<'l> Learner<'l> {
 
     /// For each sample and each of `fields`, its values.
     fn columns(&self, each: Option<&str>, fields: &[String]) -> Option<Vec<Vec<Vec<Value>>>> {
-        let trial = Trial::new(&self.settings, each, fields)?;
+        let trial = Trial::new(self.settings, each, fields)?;
         let mut pages = Vec::new();
         for sample in &self.samples {
             let rows = trial.rows(&sample.page);
@@ -317,7 +303,7 @@ impl<'l> Learner<'l> {
     }
 
     fn has_rival_price(&self, field: &Field) -> bool {
-        let Some(scoped) = Trial::new(&self.settings, self.each.as_deref(), &["template: x".to_owned()])
+        let Some(scoped) = Trial::new(self.settings, self.each.as_deref(), &["template: x".to_owned()])
         else {
             return false;
         };
@@ -367,7 +353,7 @@ impl<'l> Learner<'l> {
     /// The selectors to try for a field, each with its keys.
     fn candidates(&self, field: &Field, each: Option<&str>) -> (Vec<Candidate>, Vec<String>) {
         let mut all = Vec::new();
-        let scoped = Trial::new(&self.settings, each, &["template: x".to_owned()]);
+        let scoped = Trial::new(self.settings, each, &["template: x".to_owned()]);
         let with_values = self.learning().filter(|sample| old_values(sample, field).next().is_some());
         for (sample, scoped) in
             with_values.take(LEARNING_PAGES).filter_map(|sample| Some((sample, scoped.as_ref()?)))
@@ -417,7 +403,7 @@ impl<'l> Learner<'l> {
         }
         let each = self.each.as_deref();
         let (candidates, keys) = self.candidates(field, each);
-        let trial = Trial::new(&self.settings, each, &keys);
+        let trial = Trial::new(self.settings, each, &keys);
         let (Some(trial), Some(pages)) = (trial, self.columns(each, &keys)) else {
             return Err("its old values are not on the pages".into());
         };
@@ -438,7 +424,11 @@ impl<'l> Learner<'l> {
                 fitting.push(((std::cmp::Reverse(same), other), at, checked));
             }
         }
-        fitting.sort_by_key(|(same, at, _)| (*same, *at));
+        // The headline price and the net price in a table of properties may be equal today, so a field keeps its kind of place.
+        let was_css = self.field_yaml(field).is_some_and(|yaml| yaml.get("css").is_some());
+        let moves = |at: usize| was_css && candidates[at].rank == Rank::Label;
+        let is_weak = |at: usize| candidates[at].rank >= Rank::Hidden || candidates[at].has_regex;
+        fitting.sort_by_key(|(same, at, _)| (*same, is_weak(*at), moves(*at), *at));
         let Some(&(most, best, checked)) = fitting.first() else {
             let rest = if is_former.contains(&true) { ", other than struck-out ones" } else { "" };
             return Err(format!("no selector gives its old values on all pages{rest}"));

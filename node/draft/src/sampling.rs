@@ -13,6 +13,7 @@ use super::{candidates::names_former, css, outline::quote, trial::with_root, vie
 
 const SIBLINGS: usize = 3;
 const VIEWS: usize = 3;
+const BREADCRUMBS: &str = "[class*=breadcrumb] a[href], [aria-label*=breadcrumb i] a[href]";
 
 /// The first directory of a URL's path, if that is a word and something follows it.
 pub(super) fn directory(url: &Url) -> Option<&str> {
@@ -84,9 +85,7 @@ pub(super) fn first(page: &Page<'_>) -> Vec<Url> {
     // same directory, or else the front page, is likely to list items.
     let is_like = |url: &&Url| depth(url) == depth(page.url);
     let is_near = |url: &&Url| directory(url).is_some() && directory(url) == directory(page.url);
-    let category = links(page, "[class*=breadcrumb] a[href], [aria-label*=breadcrumb i] a[href]")
-        .into_iter()
-        .rfind(|url| others.contains(url));
+    let category = links(page, BREADCRUMBS).into_iter().rfind(|url| others.contains(url));
     let mut chosen = Vec::new();
     for url in
         [others.iter().find(is_like), category.as_ref().or(others.iter().rfind(is_near)), others.first()]
@@ -98,6 +97,18 @@ pub(super) fn first(page: &Page<'_>) -> Vec<Url> {
         }
     }
     siblings.into_iter().chain(chosen).chain(views.into_values().take(VIEWS)).collect()
+}
+
+/// The category of an item's page and the front page, as far as it links to them. A repaired rule is tried on those too.
+pub fn overviews(page: &Page<'_>) -> Vec<Url> {
+    let plain = plain_links(page, page.url);
+    let is_above = |url: &Url| plain.contains(url) && !are_siblings(page.url, url);
+    let category = links(page, BREADCRUMBS).into_iter().rfind(is_above);
+    let front = plain.iter().filter(|url| is_above(url) && page.url.path().starts_with(url.path()));
+
+    let mut urls = Vec::from_iter(category.into_iter().chain(front.min_by_key(|url| depth(url)).cloned()));
+    urls.dedup();
+    urls
 }
 
 /// Further pages like `page`, which the `others` link to, if those are too few.

@@ -200,7 +200,9 @@ fn tell_pages_apart(rule: &mut Rule, page: &Page<'_>, others: &[Page<'_>]) {
     let Some(when) = when else { return };
 
     rule.url = kind_pattern(page.url);
-    rule.marks = rule.url.as_ref().and_then(|_| own::marks(page, others));
+    let (siblings, rest): (Vec<_>, Vec<_>) =
+        others.iter().partition(|other| sampling::are_siblings(page.url, other.url));
+    rule.marks = rule.url.as_ref().and_then(|_| own::marks(&[vec![*page], siblings].concat(), &rest));
     if rule.marks.is_none() {
         let condition = learn::beyond_heading(&rule.fields, &common).unwrap_or(when);
         rule.doubts.push(format!(

@@ -415,7 +415,7 @@ fn amended(rules: &str, body: &str, given: &[(&str, &str)]) -> (String, Vec<(Str
     let (text, results) = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(8 << 20);
         thread
-            .spawn_scoped(scope, || crate::amend(rules, &page, &examples(given)))
+            .spawn_scoped(scope, || crate::amend(rules, &page, &examples(given), &[]))
             .unwrap()
             .join()
             .unwrap()
@@ -449,6 +449,16 @@ fn examples_change_only_the_selectors_of_an_existing_rule() {
     for kept in ["name: desk  # Mine.", "key: [code]", "required: true", "{price: {css: i}}"] {
         assert!(text.contains(kept), "{text}");
     }
+}
+
+#[test]
+fn examples_do_not_widen_a_rule_to_all_pages_with_a_heading() {
+    let rules = "rules: [{name: desk, fields: {name: {css: .buy h1}, price: {css: .buy b, type: number}}}]";
+    let page = "<div class=summary><h1>Desk</h1><p class=amount>$19.99</p></div>";
+    let (text, _) = amended(rules, page, &[("name", "Desk"), ("price", "$19.99")]);
+    assert_eq!(data(&text, page), json!([{"name": "Desk", "price": 19.99}]));
+    let category = "<h1>Desks</h1><div class=tile><a href=/a>A</a><p class=amount>$5.00</p></div>";
+    assert_eq!(data(&text, category), json!([]), "{text}");
 }
 
 #[test]

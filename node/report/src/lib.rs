@@ -1,4 +1,4 @@
-//! The findings in a crawl's output, as JSON or as one HTML page. docs/why.md describes them.
+//! The findings in a crawl's output, as JSON or as one HTML page. docs/completeness.md describes them.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

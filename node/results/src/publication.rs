@@ -270,6 +270,13 @@ impl Publication {
         })
     }
 
+    /// The rules that give items on other sites than this one.
+    pub fn rules_of_others(&self, site: &str) -> Vec<String> {
+        let others = self.sites.iter().filter(|(name, _)| *name != site);
+        let rules = others.flat_map(|(_, site)| &site.counts).map(|counts| &counts.rule);
+        std::collections::BTreeSet::from_iter(rules).into_iter().cloned().collect()
+    }
+
     /// The site with this name, or that of this URL.
     pub fn find(&self, wanted: &str) -> anyhow::Result<&str> {
         let name = site_named(wanted);

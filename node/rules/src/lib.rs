@@ -1,4 +1,4 @@
-//! Rule files: what they say, and the items, links and requests that they give on a page. `docs/extraction.md` is the user's reference.
+//! Rule files: what they say, and the items, links and requests that they give on a page. `docs/rules.md` is the user's reference.
 //!
 //! [`RuleSet::parse`] compiles a rule file and [`extract`] applies it to a page. Both are pure. Extraction is
 //! CPU-bound and needs a thread with an 8 MiB stack.

@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the clap definitions. Update with: UPDATE_DOCS=1 tests/run -E 'test(cli::reference)' -->
 
-[Configuration](configuration.md) describes units and options files. Flags that several commands share are described at the first of them.
+[Configuration](crawling.md#configuration) describes units and options files. Flags that several commands share are described at the first of them.
 `[CONNECTION]` stands for `--to`, `--token`, `--data-dir` and `--insecure`, as in [rules publish](#dolomedes-rules-publish). `[--json]` prints the result as JSON.
 ";
 /// Fewer flags are repeated, which is shorter than a reference to another command.

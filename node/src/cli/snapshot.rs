@@ -210,8 +210,7 @@ fn describe_restored(restored: &Restored, name: &str, dir: &Path, options: Resto
         );
     }
     if restored.paused > 0 {
-        output +=
-            &format!("\n{} jobs are paused; continue each with `dolomedes job resume`", restored.paused);
+        output += &format!("\npaused jobs: {}; continue each with `dolomedes job resume`", restored.paused);
     }
     if let Some(token) = &restored.token {
         output += &format!("\nits access token is in `{}`", token.display());

@@ -1,4 +1,4 @@
-//! Metrics, traces and logs; see docs/monitoring.md.
+//! Metrics, traces and logs; see docs/operations.md.
 //!
 //! The state is global to the process and set up by [`start`]. Without it, as in a program that embeds the crawler, the
 //! hooks record nothing. Each crate defines the metrics and spans of its own subject, in its `observe` module.

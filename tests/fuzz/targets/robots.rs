@@ -3,9 +3,12 @@
 #[path = "../../../node/robots/src"]
 mod robots {
     mod group;
+    pub mod literals;
     pub mod rules;
     mod usage;
 }
+
+use robots::literals;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     let rules = robots::rules::RobotsRules::parse(data, data.len().is_multiple_of(2), "dolomedes", None);

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from kit import Child, Gate, Response, binary, contains, equal, html, wait_for
-from render.harness import json_lines
+from kit import Child, Gate, Response, binary, contains, dolomedes, equal, html, wait_for
+from render.harness import LOCAL, json_lines
 from tables.harness import Postgres
 from tables.market import FIELDS, InCluster, Market, OnLaptop, Shop
 
@@ -47,6 +47,23 @@ def test_a_redesign_holds_only_its_shop_until_the_rules_are_repaired(kind, flags
     user.edit(fields=FIELDS | {"price": {"css": ".price, .amount", "type": "number"}})
     equal((user.night(), user.tables(), in_database("oak")), ({}, user.truth(), oak.table()))
     equal(sorted((change["change"], change["fields"]) for change in user.changes()), [("changed", {"price": {"old": 107, "new": 5}}), ("gone", {})])
+
+
+@pytest.mark.parametrize("has_pages", [True, False])
+def test_two_redesigned_shops_of_three_are_repaired(has_pages):
+    shops = [Shop(name, 12 if has_pages else 210, has_pages) for name in ("oak", "elm", "ash")]
+    market = Market(*shops)
+    user = OnLaptop(market)
+    user.night()
+    shops[0].classes["price"], shops[2].classes["price"] = "amount", "cost"
+    equal(user.night(code=3), {"oak": "held", "ash": "held"})
+
+    repaired = user.rules.with_name("repaired.yaml")
+    dolomedes("rules", "repair", user.rules, user.home / "shops", "--write", repaired, "--delay", 0, *LOCAL).finish()
+    repaired.replace(user.rules)
+    for shop in shops:
+        shop.prices["S1"] = 5
+    equal((user.night(), user.tables()), ({}, user.truth()))
 
 
 @USERS

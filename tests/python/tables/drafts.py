@@ -163,6 +163,38 @@ def test_a_repair_keeps_a_price_in_the_box_of_its_product(css):
     assert prices(crawl.run()) == before and (f"Desk {COUNT - 1}", None) in before, file.read_text()
 
 
+DESIGNS = {
+    "a renamed box": "<div class=summary><h1>{name}</h1>{price}</div>",
+    "a box that all pages have": "<div class=content><h1>{name}</h1><section class=order>{price}<button>Buy</button></section></div>",
+    "no box": "<h1>{name}</h1>{price}<form class=order></form>",
+    "a footer with an amount": "<h1 class=title>{name}</h1>{price}<footer>Free shipping over £50</footer>",
+    "a net price too": "<div class=summary><h1>{name}</h1>{price}</div><table><tr><th>Net<td>{net}</table>",
+}
+
+
+@pytest.mark.parametrize("design", DESIGNS)
+def test_a_repair_gives_no_row_for_a_page_that_had_none(design):
+    def stock(layout, frame="{}", tax=0):
+        for n in range(COUNT):
+            price = f"<p class={'amount' if layout in DESIGNS.values() else 'price'}>£{20 + n + tax}.50</p>"
+            facts = layout.format(name=f"Desk {n}", price=price, net=f"£{20 + n}.50")
+            site.routes[f"/shop/desk_{n}/"] = html(links("/", "/basket") + facts + "<hr>" * 5 + tiles([(n + 5) % COUNT]).replace("class=price", "class=amount"))
+        site.routes["/"] = html(frame.format("<h1>Shop</h1>" + links(*(f"/shop/desk_{n}/" for n in range(COUNT)))))
+        site.routes["/basket"] = html(frame.format("<h1>Basket</h1>"))
+
+    site = Site()
+    stock("<div class=buy><h1>{name}</h1>{price}</div>")
+    fields = {"name": {"css": "div.buy h1"}, "price": {"css": "div.buy p.price", "type": "number"}}
+    file = write_file("shop.yaml", json.dumps({"rules": [{"name": "desk", "key": ["name"], "fields": fields}]}))
+    crawl = Crawl(site.url(), "--rules", file, "--refresh").run()
+    stock(DESIGNS[design], "<div class=content>{}</div>")
+    repaired = file.with_name("new.yaml")
+    dolomedes("rules", "repair", file, crawl.out, "--write", repaired, *LOCAL, "--delay", "0").finish()
+    repaired.replace(file)
+    stock(DESIGNS[design], "<div class=content>{}</div>", tax=2)
+    assert prices(crawl.run()) == {(f"Desk {n}", 22.5 + n) for n in range(COUNT)}, file.read_text()
+
+
 def test_a_draft_for_a_category_takes_no_selection_on_the_front_page_for_the_whole():
     site = shop()
     site.routes["/"] = html(f"<h1>Shop</h1>{tiles([1, 2, 3])}{links('/shop/aisle/1/')}")

@@ -58,7 +58,7 @@ fn pages() -> Vec<String> {
         SITE_PAGE => 0,
         "docs/cluster.md" => 1,
         // Switches the shell's token to the restored cluster.
-        "docs/backups.md" => 3,
+        "docs/operations.md" => 3,
         _ => 2,
     });
     pages

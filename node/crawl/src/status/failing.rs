@@ -6,6 +6,8 @@ use crate::politeness::FetchResult;
 
 /// Failures in a row that are more than chance.
 const MIN_FAILURES: u32 = 3;
+/// Answers in a row that end a streak. A few pages, such as the front page, often work during an outage.
+const MIN_ANSWERS: u32 = 3;
 /// A failure that holds its host for this long counts at once.
 const LONG_HOLD_MS: u64 = 5_000;
 /// Another node may have taken the host over and found it well, so a failure is forgotten this long after its hold.
@@ -19,6 +21,8 @@ pub(crate) struct FailingHosts(BTreeMap<Vec<u8>, Streak>);
 #[derive(Debug, Default)]
 struct Streak {
     failures: u32,
+    /// Those since the last failure.
+    answers: u32,
     /// That of the last failure, unless it had no response.
     status: Option<u16>,
     until_ms: u64,
@@ -42,7 +46,11 @@ impl FailingHosts {
             FetchResult::Failed => None,
             FetchResult::Response { status: status @ (429 | 500..), .. } => Some(status),
             FetchResult::Response { .. } => {
-                self.0.remove(host);
+                let Some(streak) = self.0.get_mut(host) else { return };
+                streak.answers += 1;
+                if streak.failures < MIN_FAILURES || streak.answers >= MIN_ANSWERS {
+                    self.0.remove(host);
+                }
                 return;
             }
         };
@@ -53,6 +61,7 @@ impl FailingHosts {
         if self.0.len() < MAX_HOSTS || self.0.contains_key(host) {
             let streak = self.0.entry(host.to_vec()).or_default();
             streak.failures = streak.failures.saturating_add(weight);
+            streak.answers = 0;
             streak.status = status;
             streak.until_ms = held_until_ms.saturating_add(MEMORY_MS);
         }
@@ -81,12 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_fails_from_a_streak_until_its_next_answer() {
+    fn a_host_fails_from_a_streak_until_it_answers_again() {
         for (statuses, hold_ms, later_ms, expected) in [
             (&[503, 503][..], 0, 0, None),
             (&[503, 500, 503], 0, 0, Some("a answers with status 503")),
             (&[503, 503, 404, 503], 0, 0, None),
-            (&[503, 503, 503, 200], 0, 0, None),
+            (&[503, 503, 503, 200, 200, 503, 200], 0, 0, Some("a answers with status 503")),
+            (&[503, 503, 503, 200, 200, 200], 0, 0, None),
             (&[503, 503, 503], 0, MEMORY_MS, None),
             (&[429], 3_600_000, 3_000_000, Some("a answers with status 429")),
         ] {

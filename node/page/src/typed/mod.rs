@@ -1,4 +1,4 @@
-//! Typed items: the product, article, recipe, job or event that a page is about, without selectors. docs/items.md has their fields.
+//! Typed items: the product, article, recipe, job or event that a page is about, without selectors. docs/rules.md has their fields.
 //!
 //! A new kind is one file with a [`Kind`], and one entry in [`KINDS`].
 

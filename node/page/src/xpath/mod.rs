@@ -1,4 +1,4 @@
-//! XPath 1.0 over HTML and XML. `docs/xpath.md` lists the extensions and limits.
+//! XPath 1.0 over HTML and XML. `docs/rules.md` lists the extensions.
 //!
 //! sxd-xpath evaluates the logic, arithmetic, scalar comparisons and string functions of an expression. Its node-sets are
 //! not used: they compare incorrectly, sorting one walks the whole document, and an axis can be neither cut short nor

@@ -60,7 +60,7 @@ impl Usage {
                 Instruction::ApplyFilter(name, ..)
                     if state.apply_filter(name, &[]).is_err_and(is_unknown) =>
                 {
-                    return Err(format!("unknown filter `{name}`; docs/spiders.md lists the known ones"));
+                    return Err(format!("unknown filter `{name}`; docs/rules.md lists the known ones"));
                 }
                 Instruction::PerformTest(name, ..)
                     if state.perform_test(name, &[]).is_err_and(is_unknown) =>

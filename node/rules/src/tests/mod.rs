@@ -52,11 +52,12 @@ fn field(keys: &str, content_type: &str, body: impl AsRef<[u8]>) -> Result<Value
 
 #[test]
 fn documented_examples_give_their_output() {
-    let manual = include_str!("../../../../docs/extraction.md");
+    let manual = include_str!("../../../../docs/rules.md");
     let blocks: Vec<_> =
         manual.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap()).collect();
-    assert!(!blocks.is_empty());
-    for example in blocks.chunks(3) {
+    let examples = Vec::from_iter(blocks.windows(3).filter(|example| example[2].0 == "jsonl"));
+    assert!(examples.len() >= 5);
+    for example in examples {
         let [("yaml", rules), (language, page), ("jsonl", expected)] = example else {
             panic!("expected rules, page and output: {example:?}")
         };

@@ -460,7 +460,7 @@ fn a_rule_adds_replaces_and_adjusts_fields() {
 
 #[test]
 fn the_manual_names_every_field() {
-    let manual = include_str!("../../../../docs/items.md");
+    let manual = include_str!("../../../../docs/rules.md");
     for column in dolomedes_page::typed::Extract::parse("auto").unwrap().columns() {
         assert!(manual.contains(&format!("`{}`", column.name)), "{}", column.name);
     }

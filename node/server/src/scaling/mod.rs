@@ -1,4 +1,4 @@
-//! Autoscaling of workers; see docs/scaling.md.
+//! Autoscaling of workers; see docs/cluster.md.
 
 mod eviction;
 mod model;

@@ -12,10 +12,13 @@ use std::{
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use dolomedes_document::url::AsWritten as _;
-use dolomedes_draft::Sample;
+use dolomedes_draft::{Repair, Sample, keep_old_selectors, overviews};
 use dolomedes_items::{Input, RuleVersion, on_pool};
 use dolomedes_options::{NetworkOptions, redact, units};
-use dolomedes_results::Lines;
+use dolomedes_results::{
+    Lines,
+    publication::{Publication, site_of},
+};
 use dolomedes_rules::{Request, bound::Bound};
 use serde_json::{Map, Value, json};
 use url::Url;
@@ -28,6 +31,8 @@ use crate::cli::{Exit, Usage};
 
 /// Items of one page that are kept.
 const MAX_ITEMS: usize = 500;
+/// Held sites that one run repairs.
+const MAX_SITES: usize = 20;
 
 #[derive(Args)]
 pub(super) struct RepairArgs {
@@ -54,6 +59,12 @@ pub(super) struct RepairArgs {
     render: RenderArgs,
 }
 
+impl RepairArgs {
+    fn is_late(&self, fetched_at: &str) -> bool {
+        self.before.as_deref().is_some_and(|before| fetched_at >= before)
+    }
+}
+
 /// The fields of an item, and how good they are: by their number of values, and then by having no errors.
 struct Version {
     data: Map<String, Value>,
@@ -64,17 +75,24 @@ struct Version {
 type Known = BTreeMap<String, HashMap<String, BTreeMap<String, Version>>>;
 
 /// Of each item, the latest version among those with the most values.
-fn last_good(path: &Path, args: &RepairArgs, version: &RuleVersion) -> anyhow::Result<Known> {
+fn last_good(
+    path: &Path,
+    site: Option<&str>,
+    args: &RepairArgs,
+    version: &RuleVersion,
+) -> anyhow::Result<Known> {
     let mut known = Known::new();
     let lines = Lines::open(path)?;
     let mut reader = lines.from(0);
     while let Some(line) = reader.next_line()? {
         let item = line.item()?;
+        if site.is_some_and(|site| site != site_of(&item.url)) {
+            continue;
+        }
         let data: Map<String, Value> = item.fields()?;
         let is_filled = |value: &&Value| !value.is_null() && *value != "" && *value != &json!([]);
         let quality = (data.values().filter(is_filled).count(), item.errors.is_empty());
-        let is_late = args.before.as_deref().is_some_and(|before| item.fetched_at >= before);
-        if is_late || quality.0 == 0 || version.profile(&item.rule).is_none() {
+        if args.is_late(&item.fetched_at) || quality.0 == 0 || version.profile(&item.rule).is_none() {
             continue;
         }
 
@@ -97,7 +115,12 @@ fn last_good(path: &Path, args: &RepairArgs, version: &RuleVersion) -> anyhow::R
 /// A page with the name of its rule and its old items.
 type Fetched = (String, Input, Vec<Map<String, Value>>);
 
-async fn fetch(known: Known, args: &RepairArgs, version: &Arc<RuleVersion>) -> anyhow::Result<Vec<Fetched>> {
+/// Also returns the category and the front page of the first one.
+async fn fetch(
+    known: Known,
+    args: &RepairArgs,
+    version: &Arc<RuleVersion>,
+) -> anyhow::Result<(Vec<Fetched>, Vec<Input>)> {
     let network = crate::cli::proxy_variables::network(&args.network)?;
     let urls: Vec<String> = known.values().flat_map(HashMap::keys).cloned().collect();
     // Items may come from any host that the crawl has reached, and only its seeds may get credentials.
@@ -120,8 +143,83 @@ async fn fetch(known: Known, args: &RepairArgs, version: &Arc<RuleVersion>) -> a
             }
         }
     }
-    ensure!(!fetched.is_empty(), "none of the items' pages could be fetched");
-    Ok(fetched)
+    let first = fetched.first().context("none of the items' pages could be fetched")?.1.clone();
+
+    let mut others = Vec::new();
+    for url in on_pool(move || overviews(&first.page())).await.unwrap_or_default() {
+        others.extend(pages.fetch(url, Request::default(), Some(&pages)).await.ok().map(with_warnings));
+    }
+    Ok((fetched, others))
+}
+
+/// Drops the pages that have had an item.
+fn keep_empty_pages(pages: &mut Vec<Input>, path: &Path, args: &RepairArgs) -> anyhow::Result<()> {
+    let lines = Lines::open(path)?;
+    let mut reader = lines.from(0);
+    while let Some(line) = reader.next_line()? {
+        let item = line.item()?;
+        if !args.is_late(&item.fetched_at) {
+            pages.retain(|page| page.url.as_str() != item.url);
+        }
+    }
+    Ok(())
+}
+
+/// The text of the rules after learning from the items of one site, or of all.
+async fn repair(
+    path: &Path,
+    site: Option<&str>,
+    args: &RepairArgs,
+    version: &Arc<RuleVersion>,
+    text: String,
+) -> anyhow::Result<(String, Vec<Repair>)> {
+    let known =
+        last_good(path, site, args, version).with_context(|| format!("cannot use `{}`", path.display()));
+    let (fetched, mut others) = fetch(known.map_err(Usage)?, args, version).await?;
+    keep_empty_pages(&mut others, path, args)?;
+
+    let repaired = on_pool(move || {
+        let samples = fetched.iter().map(|(rule, input, items)| Sample { rule, page: input.page(), items });
+        dolomedes_draft::repair(
+            &text,
+            &Vec::from_iter(samples),
+            &Vec::from_iter(others.iter().map(Input::page)),
+        )
+    });
+    let repaired =
+        repaired.await.context("the repair failed with an internal error; please report these rules")?;
+    repaired.map_err(anyhow::Error::msg)
+}
+
+/// Each held site has its own design, and the selectors of the other sites must stay.
+async fn repair_held_sites(
+    path: &Path,
+    args: &RepairArgs,
+    version: &Arc<RuleVersion>,
+) -> anyhow::Result<(String, Vec<Repair>)> {
+    let publication = path.parent().map(Publication::open).transpose()?.flatten().unwrap_or_default();
+    let held =
+        Vec::from_iter(publication.sites.iter().filter(|(_, site)| site.hold.is_some() && site.rows > 0));
+    if held.is_empty() || publication.sites.len() == 1 {
+        return repair(path, None, args, version, version.text.clone()).await;
+    }
+    if held.len() > MAX_SITES {
+        eprintln!(
+            "warning: only {MAX_SITES} of {} held sites are repaired; crawl with the result, and repair again",
+            held.len()
+        );
+    }
+
+    let (mut text, mut results) = (version.text.clone(), Vec::new());
+    for (site, _) in held.into_iter().take(MAX_SITES) {
+        let (repaired, fields) = repair(path, Some(site), args, version, text.clone()).await?;
+        text = keep_old_selectors(&text, &repaired, &publication.rules_of_others(site))
+            .map_err(anyhow::Error::msg)?;
+        results.extend(
+            fields.into_iter().map(|it| Repair { reason: format!("on {site}, {}", it.reason), ..it }),
+        );
+    }
+    Ok((text, results))
 }
 
 pub(super) async fn run(args: &RepairArgs, exit: &mut Exit) -> anyhow::Result<Report> {
@@ -131,16 +229,7 @@ pub(super) async fn run(args: &RepairArgs, exit: &mut Exit) -> anyhow::Result<Re
     }
     let path =
         if args.items.is_dir() { args.items.join(dolomedes_results::ITEMS_FILE) } else { args.items.clone() };
-    let known = last_good(&path, args, &version).with_context(|| format!("cannot use `{}`", path.display()));
-    let fetched = fetch(known.map_err(Usage)?, args, &version).await?;
-    let text = version.text.clone();
-    let repaired = on_pool(move || {
-        let samples = fetched.iter().map(|(rule, input, items)| Sample { rule, page: input.page(), items });
-        dolomedes_draft::repair(&text, &samples.collect::<Vec<_>>())
-    });
-    let repaired =
-        repaired.await.context("the repair failed with an internal error; please report these rules")?;
-    let (repaired, results) = repaired.map_err(anyhow::Error::msg)?;
+    let (repaired, results) = repair_held_sites(&path, args, &version).await?;
     let (old, new) = (Bound::split(&version.text).0, Bound::split(&repaired).0);
     for result in &results {
         let verdict = if result.repaired { "repaired" } else { "not repaired" };

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::Json;
 use dolomedes_crawl::crawl::{Scrape, SinglePage};
 use dolomedes_document::url::AsWritten as _;
-use dolomedes_draft::{Repair, Sample, keep_old_selectors};
-use dolomedes_items::RuleVersion;
+use dolomedes_draft::{Repair, Sample, keep_old_selectors, overviews};
+use dolomedes_items::{Input, RuleVersion};
 use dolomedes_results::{
     CurrentItems, Item,
     publication::{Publication, site_of},
@@ -51,6 +51,7 @@ pub(super) struct Repaired {
 /// Fetches pages as the job would, but without its headers and cookies.
 struct Fetcher<'a> {
     call: &'a Call,
+    job: &'a str,
     rules: Arc<RuleVersion>,
     mode: Option<RenderMode>,
     deadline: Instant,
@@ -60,6 +61,32 @@ impl Fetcher<'_> {
     async fn fetch(&self, url: Url, request: Request) -> Result<SinglePage, Error> {
         let (mode, rules) = (self.mode, Some(self.rules.clone()));
         successful(self.call.fetch(Scrape { mode, rules, request, ..Scrape::new(url, self.deadline) }).await?)
+    }
+
+    async fn read_items<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&CurrentItems) -> anyhow::Result<T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let _turn = self.call.api.downloads.acquire().await;
+        let log = self.call.item_log(self.job).await?;
+        blocking(move || read(&CurrentItems::read(log, &mut |_| {})?)).await
+    }
+
+    /// The category and the front page of an item's page, as far as they can be fetched and have no published item.
+    async fn pages_without_items(&self, input: Input) -> Result<Vec<Input>, Error> {
+        let mut pages = Vec::new();
+        for url in compute(move || overviews(&input.page())).await? {
+            pages.extend(self.fetch(url, Request::default()).await.ok().map(|page| page.input));
+        }
+        self.read_items(move |items| {
+            items.for_each(|line| {
+                let url = Item::parse(line)?.url;
+                pages.retain(|page| page.url.as_str() != url);
+                Ok(())
+            })?;
+            Ok(pages)
+        })
+        .await
     }
 }
 
@@ -75,15 +102,14 @@ pub(super) async fn repair(call: Call, Name(name): Name, Body(body): Body) -> Re
     let old = text.or(versions.texts.last().cloned()).unwrap_or_default();
     let rules = Arc::new(compute(move || RuleVersion::parse(old)).await?.map_err(Error::bad)?);
     let mode = Spec::options(&versions.job.options)?.rendering.render;
-    let fetcher = Fetcher { call: &call, rules, mode, deadline: deadline(None)? };
+    let fetcher = Fetcher { call: &call, job: &name, rules, mode, deadline: deadline(None)? };
     let publication = call.publication(&name).await?.unwrap_or_default();
     let mut repaired = match url {
         Some(url) => from_examples(&fetcher, url, examples).await?,
-        None => from_rows(&fetcher, &name, choose_site(&publication, site)?).await?,
+        None => from_rows(&fetcher, choose_site(&publication, site)?).await?,
     };
 
-    let others = publication.sites.iter().filter(|(name, _)| *name != site_of(&repaired.url));
-    let shared = Vec::from_iter(others.flat_map(|(_, site)| &site.counts).map(|counts| counts.rule.clone()));
+    let shared = publication.rules_of_others(site_of(&repaired.url));
     let (old, new) = (fetcher.rules.text.clone(), repaired.text);
     repaired.text =
         compute(move || keep_old_selectors(&old, &new, &shared)).await?.map_err(Error::conflict)?;
@@ -114,16 +140,21 @@ async fn from_examples(
     let page = fetcher.fetch(url, Request::default()).await?;
     let (url, warning) = (page.input.url.to_string(), warning(page.diagnostics.texts()));
     let (old, input) = (fetcher.rules.text.clone(), page.input);
-    let amended = compute(move || dolomedes_draft::amend(&old, &input.page(), &examples)).await?;
-    let (text, fields) = amended.map_err(Error::conflict)?;
+    let others = fetcher.pages_without_items(input.clone()).await?;
+    let amend = move || {
+        dolomedes_draft::amend(
+            &old,
+            &input.page(),
+            &examples,
+            &Vec::from_iter(others.iter().map(Input::page)),
+        )
+    };
+    let (text, fields) = compute(amend).await?.map_err(Error::conflict)?;
     Ok(Repaired { text, fields, url, warning })
 }
 
-async fn from_rows(fetcher: &Fetcher<'_>, job: &str, site: String) -> Result<Repaired, Error> {
-    let turn = fetcher.call.api.downloads.acquire().await;
-    let log = fetcher.call.item_log(job).await?;
-    let known = blocking(move || known_items(&CurrentItems::read(log, &mut |_| {})?, &site)).await?;
-    drop(turn);
+async fn from_rows(fetcher: &Fetcher<'_>, site: String) -> Result<Repaired, Error> {
+    let known = fetcher.read_items(move |items| known_items(items, &site)).await?;
 
     let (mut pages, mut failures) = (Vec::new(), Vec::new());
     let mut first_url = None;
@@ -143,10 +174,15 @@ async fn from_rows(fetcher: &Fetcher<'_>, job: &str, site: String) -> Result<Rep
     let warning =
         failures.first().map(|first| format!("{} of the pages were not read: {first}", failures.len()));
 
+    let others = fetcher.pages_without_items(pages[0].1.clone()).await?;
     let old = fetcher.rules.text.clone();
     let repair = move || {
         let samples = pages.iter().map(|(rule, input, items)| Sample { rule, page: input.page(), items });
-        dolomedes_draft::repair(&old, &Vec::from_iter(samples))
+        dolomedes_draft::repair(
+            &old,
+            &Vec::from_iter(samples),
+            &Vec::from_iter(others.iter().map(Input::page)),
+        )
     };
     let (text, fields) = compute(repair).await?.map_err(Error::conflict)?;
     Ok(Repaired { text, fields, url, warning })

@@ -51,7 +51,7 @@ impl Verdict {
     }
 }
 
-/// What happened to a URL. docs/why.md describes its JSON form.
+/// What happened to a URL. docs/completeness.md describes its JSON form.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Answer {
     url: String,

@@ -6,6 +6,7 @@ import { jobLink } from "../run/route.js";
 import { card, clipped, count, dateTime, table } from "../widgets.js";
 
 const MAX_DIFF_CHARS = 2000;
+export const FIRST_ROUND = "Changes show from the second round on";
 
 /** Leads to the history of an item, or to the records of a page from all rounds. */
 export function historyLink(name, { id, url }) {
@@ -48,17 +49,17 @@ export function pageChangeCard(name, reply) {
   const body = table(reply.changes, [
     ["Change", changeBadge],
     ["Page", (change) => [historyLink(name, change), diff(change)], "grow.source"],
-  ], reply.round ? `Round ${reply.round} has changed no page` : "Changes show from the second round on", (change) => change.url);
+  ], reply.round ? `Round ${reply.round} has changed no page` : FIRST_ROUND, (change) => change.url);
   return card("Last changes", body, reply.changes.length > 0 && h("small", `Round ${reply.round}: ${tally(reply)}`));
 }
 
 /** `all` and `gone` are the first lines of two streams of the last round's changes. */
-export function itemChangeCards(name, { all, gone }) {
+export function itemChangeCards(name, { all, gone, isFirst }) {
   const more = (stream, change) =>
     h("a", { href: jobLink(name, "changes", { change }) }, stream.more ? `The first ${stream.rows.length}; show all` : "All rounds");
   const page = ["Item", (item) => historyLink(name, item), "grow.source"];
   return [
-    card("Last changes", changeTable(name, all.rows, "The last round has changed no item"), more(all)),
+    card("Last changes", changeTable(name, all.rows, isFirst ? FIRST_ROUND : "The last round has changed no item"), more(all)),
     gone.rows.length > 0 && card("Gone items", itemTable(gone.rows, null, { more: [page] }), more(gone, "gone")),
   ];
 }

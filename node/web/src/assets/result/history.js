@@ -8,8 +8,8 @@ import { changeBadge } from "../run/items.js";
 import { resultsCard } from "../run/results.js";
 import { jobLink } from "../run/route.js";
 import { readRules } from "../run/rules.js";
-import { card, clipped, dateTime, empty, plural, table } from "../widgets.js";
-import { ROUND, changeTable, itemValues, pageChangeCard } from "./changes.js";
+import { badge, card, clipped, dateTime, empty, plural, table } from "../widgets.js";
+import { FIRST_ROUND, ROUND, changeTable, itemValues, pageChangeCard } from "./changes.js";
 
 /** The changes of one item that are read. The server keeps at most this many publications. */
 const MAX_CHANGES = 4096;
@@ -25,7 +25,7 @@ export async function changesView(context) {
   const { history } = await request("GET", jobPath(job.name, "/rounds"));
   // The oldest round that is kept has nothing to be compared with.
   const rounds = history.slice(1).reverse().map(({ round, published_at }) => [`${round}`, `Round ${round}, ${dateTime(published_at)}`]);
-  if (rounds.length === 0) return card("Changes", empty("Changes show from the second round on"));
+  if (rounds.length === 0) return card("Changes", empty(FIRST_ROUND));
   return resultsCard(context, {
     kind: "changes",
     title: "Changes",
@@ -71,6 +71,11 @@ export async function historyView({ job, filters: { item } }) {
   if (problems.length > 0) throw Object.assign(new Error(problems.join("; ")), { isLost: more });
   if (rows.length === 0) return card("History", empty("This item has no history yet. It begins at the end of a round"));
 
+  // Where older rounds were removed, every item of the oldest one looks new.
+  const [oldest] = (await request("GET", jobPath(job.name, "/rounds"))).history;
+  const isOldest = (row) => oldest?.round > 1 && row.round === oldest.round && row.change === "new";
+  const kind = (row) => (isOldest(row) ? badge("", "oldest kept") : changeBadge(row));
+
   const { url } = rows.at(-1);
   const isOneItem = !item.includes("://") || new Set(rows.map((row) => row.id)).size === 1;
   const links = h("div.action", clipped(url, "sub"), h("a", { href: jobLink(job.name, "items", { q: url }) }, "Every reading"));
@@ -79,7 +84,7 @@ export async function historyView({ job, filters: { item } }) {
     isOneItem && !more && h("div.grid.two", charts(rows, Date.now())),
     card("History", [
       h("div.body", links),
-      table(rows.toReversed(), [ROUND, ["Change", changeBadge], ["Values", itemValues, "grow.source"]]),
+      table(rows.toReversed(), [ROUND, ["Change", kind], ["Values", itemValues, "grow.source"]]),
     ], h("small", plural(rows.length, "change"))),
   ];
 }

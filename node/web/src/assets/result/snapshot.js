@@ -18,6 +18,10 @@ async function lastChanges(name, change, signal) {
 
 async function readItemChanges(name, signal) {
   const all = await lastChanges(name, null, signal);
+  if (all.rows.length === 0) {
+    const { history } = await request("GET", jobPath(name, "/rounds"));
+    return { all, gone: all, isFirst: (history.at(-1)?.round ?? 1) === 1 };
+  }
   if (all.more) return { all, gone: await lastChanges(name, "gone", signal) };
   return { all, gone: { rows: all.rows.filter(({ change }) => change === "gone") } };
 }

@@ -8,7 +8,7 @@ import { dropDraft, readDraft, readInputs, restoreInputs, saveDraft } from "./dr
 import { rulesEditor } from "./editor.js";
 import { exclusionFields, readExclusions } from "./exclusions.js";
 import { lines, optionField, readOption } from "./options.js";
-import { withFieldErrors } from "./refusals.js";
+import { clearMarks, withFieldErrors } from "./refusals.js";
 import { jobLink } from "./route.js";
 import { readRules } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
@@ -97,6 +97,11 @@ export async function createView({ locked, refresh, filters }) {
   }
   form.addEventListener("input", keepDraft);
   form.addEventListener("change", keepDraft);
+  // The browser refuses this attempt itself, and the server's reply to the last one no longer holds.
+  form.addEventListener("invalid", () => {
+    output.replaceChildren();
+    clearMarks(form);
+  }, { capture: true });
   form.addEventListener("submit", () =>
     attempt(start, output, async () => {
       const job = name.value;

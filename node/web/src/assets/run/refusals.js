@@ -19,9 +19,13 @@ const REFUSALS = [
   [/^--([\w-]+):? (.*)/s, "$1", "$2"],
 ];
 
+export function clearMarks(form) {
+  for (const control of form.elements) control.ariaInvalid = null;
+}
+
 /** Awaits `reply`. If it fails because of an input of `form`, that input is marked and the error starts with its label. */
 export async function withFieldErrors(form, reply) {
-  for (const control of form.elements) control.ariaInvalid = null;
+  clearMarks(form);
   try {
     return await reply;
   } catch (error) {

@@ -36,6 +36,15 @@ function answer(page, reply) {
   ];
 }
 
+/** A path is on the site of the job's seeds, if that is only one. */
+async function fullUrl(name, text) {
+  if (!/^\/(?!\/)/.test(text)) return text;
+  const { seeds } = await request("GET", jobPath(name));
+  const origins = new Set(seeds.map((seed) => URL.parse(seed)?.origin));
+  if (origins.size !== 1) throw new Error("enter the whole URL, with its host");
+  return `${[...origins][0]}${text}`;
+}
+
 export async function whyView({ job, filters, locked, follow }) {
   const hasRules = !!(await readRules(job.name));
   const page = { job, locked };
@@ -47,9 +56,10 @@ export async function whyView({ job, filters, locked, follow }) {
   const [ask, output] = [button("ask", "Explain", { style: "primary" }), h("div.stack.answer")];
   const form = h("form.body", h("div.row", field("URL", url), ask), output);
   const explain = () =>
-    attempt(ask, output, async () =>
-      answer(page, await request("GET", jobPath(job.name, `/why${query({ url: url.value.trim(), items: hasRules })}`))),
-    );
+    attempt(ask, output, async () => {
+      const wanted = await fullUrl(job.name, url.value.trim());
+      return answer(page, await request("GET", jobPath(job.name, `/why${query({ url: wanted, items: hasRules })}`)));
+    });
   form.addEventListener("submit", explain);
   if (filters.url) explain();
   return card("Why is a page or its item missing?", form);

@@ -24,12 +24,8 @@ use crate::rest::{
 
 const MAX_WAIT_SECONDS: u64 = 50;
 const DEFAULT_MAX_PAGES: u64 = 1_000;
-const MANUAL: &str = concat!(
-    include_str!("../../../../../docs/extraction.md"),
-    include_str!("../../../../../docs/items.md"),
-    include_str!("../../../../../docs/spiders.md"),
-    include_str!("../../../../../docs/cookbook.md"),
-);
+const MANUAL: &str =
+    concat!(include_str!("../../../../../docs/rules.md"), include_str!("../../../../../docs/cookbook.md"),);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
