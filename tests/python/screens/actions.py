@@ -63,6 +63,21 @@ def test_seeds_exclusions_and_retention_are_edited(user, server):
     assert not old.log
 
 
+def test_a_history_does_not_call_its_oldest_kept_value_new(user, server):
+    site = stock(Site(), {"Oak": 100})
+    crawl(server, site, rules_text=RULES, keep=2)
+    user.open(server, "jobs/desks")
+    user.expect(card("Last changes"), "Changes show from the second round on")
+    for price in range(101, 106):
+        stock(site, {"Oak": price})
+        run_again(server)
+
+    user.wait("the removal of old rounds", lambda: server.get("/v1/jobs/desks/rounds")["history"][0]["round"] > 1)
+    user.open(server, f"jobs/desks/history?item={site.url('/desk/Oak')}")
+    user.expect(card("History"), "104 → 105")
+    assert user.column("History", "Change")[-1] == "oldest kept"
+
+
 def test_typed_items_have_a_preview(user, server):
     product = '{"@context": "https://schema.org", "@type": "Product", "name": "Oak desk", "offers": {"price": "349.00", "priceCurrency": "EUR"}}'
     site = Site({"/": html("<h1>Oak desk</h1>", head=f'<script type="application/ld+json">{product}</script>')})
@@ -87,6 +102,9 @@ def test_why_explains_a_page_without_an_item(user, server):
         user.enter("url", f"{site.url(path)}\n")
         user.expect(".answer", text)
     user.review("why-no-item")
+    user.enter("url", "/desk/Oak\n")
+    user.expect(".answer", "1 current item comes from this page")
+    user.enter("url", f"{site.url('/desk/empty')}\n")
     user.follow("Preview the rules")
     user.expect(".preview:not(.report)", f"on {site.url('/desk/empty')}")
 

@@ -54,7 +54,7 @@ pub(super) async fn run(
     };
     let text = format!("job {name} {action}; {}", condition(&client.show_job(name).await?));
     if waits {
-        eprintln!("job {name} {action}");
+        eprintln!("{text}");
         return wait(&client, name, json, strictness, None).await;
     }
     say(&if json { serde_json::json!({"name": name, "started": started}).to_string() } else { text })
