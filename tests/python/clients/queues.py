@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kit import Child, Cluster, contains, equal, temporary_directory, wait_for
+from kit import Child, Cluster, binary, contains, equal, temporary_directory, wait_for
 
 ROOT = Path(__file__).parents[3]
 CONSUMERS = """
@@ -51,6 +51,21 @@ def test_a_retry_keeps_the_order_of_its_key_and_holds_up_no_other():
     cluster("queue", "put", "work", "--key", "bob", "other")
     equal(cluster("queue", "take", "work", "--", "sh", "-c", "m=$(cat); echo $m; [ $m != first ]").stdout.split(), ["first", "other"])
     equal([(it["payload"], it["due_ms"] > 60_000) for it in listed(cluster, "queue", "peek", "work")], [("first", True), ("second", True)])
+
+
+def test_printing_many_messages_keeps_the_limit_and_the_order_of_each_key():
+    cluster = work_queue()
+    sent = {key: [f"{key}n{number}" for number in range(count)] for key, count in [("ann", 3000), ("bob", 40), ("", 2000)]}
+    for key, messages in sent.items():
+        cluster("queue", "put", "work", *["--key", key] * bool(key), *messages)
+
+    full = Child("sh", "-c", '"$@" > /dev/full', "-", binary(), "queue", "take", "work", "--insecure", "--to", cluster.addresses())
+    contains(full.finish(1).stderr, "cannot write to standard output")
+    first = cluster("queue", "take", "work", "--limit", 1234, "--wait", "10s").stdout.split()
+    taken = first + cluster("queue", "take", "work", "--limit", 5040 - 1234, "--wait", "10s").stdout.split()
+    equal((len(first), sorted(taken)), (1234, sorted(message for messages in sent.values() for message in messages)))
+    for key in "ann", "bob":
+        equal([message for message in taken if message.startswith(key)], sent[key])
 
 
 def test_consumers_without_a_number_share_a_queue_and_their_stubs_live_beside_the_package():

@@ -237,6 +237,9 @@ def test_a_repair_keeps_the_rows_of_both_shops(user, server, raise_by):
 
     user.open(server, "jobs/desks")
     user.expect(card("Verdict"), "Site held")
+    user.follow("Changes")
+    user.expect("main .warn", f"until it is published: 127.0.0.1:{redesigned.port}")
+    user.follow("Result")
     user.follow(f"127.0.0.1:{redesigned.port}")
     user.expect(card("Held round"), "price: 100 → –")
     user.follow("Repair the rules")

@@ -107,7 +107,7 @@ impl ResultService {
             for part in answer.parts.into_iter().filter(|part| origins.insert(part.origin)) {
                 reply.has_more |= part.has_more;
                 missing = missing.saturating_sub(part.records);
-                for line in part.data.split_inclusive(|byte| *byte == b'\n') {
+                for line in dolomedes_sink::part::split_lines(&part.data) {
                     if bytes >= REPLY_BYTES {
                         reply.has_more = true;
                         break;

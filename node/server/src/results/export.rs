@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1;
 use dolomedes_sink::{
-    part::{Block, Disk, OUT, Reader, split_kept},
+    part::{Block, Disk, OUT, Reader, split_kept, split_lines},
     record::FILES_DIR,
     sink::committed_files,
 };
@@ -250,7 +250,7 @@ impl Export {
 
     async fn send_block(&self, name: &str, block: &Block, mut data: Bytes) -> anyhow::Result<()> {
         if !block.file.starts_with(OUT) {
-            let lines = data.split_inclusive(|byte| *byte == b'\n').map(|line| split_kept(line).1);
+            let lines = split_lines(&data).map(|line| split_kept(line).1);
             data = Vec::from_iter(lines).concat().into();
         }
         for at in (0..data.len().max(1)).step_by(CHUNK) {

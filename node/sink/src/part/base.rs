@@ -131,6 +131,14 @@ impl Base {
     }
 }
 
+/// The lines with their line feeds. Searching for those is several times as fast as `split_inclusive`.
+pub fn split_lines(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let end = memchr::memchr(b'\n', data).map_or(data.len(), |at| at + 1);
+        data.split_off(..end).filter(|line| !line.is_empty())
+    })
+}
+
 /// Takes the offset off a kept line. Any other line has none.
 pub fn split_kept(line: &[u8]) -> (Option<u64>, &[u8]) {
     let (digits, rest) = line.split_at(line.iter().take_while(|byte| byte.is_ascii_digit()).count());

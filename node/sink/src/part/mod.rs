@@ -13,7 +13,7 @@ mod release;
 mod tests;
 
 pub use self::{
-    base::{Base, split_kept},
+    base::{Base, split_kept, split_lines},
     disk::Disk,
     log::{Block, Entry, LOG, OUT},
     reader::{Reader, Source, Unreadable},

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dolomedes_netproto::wire::v1::{FileRange, PartHead};
 
-use super::{Base, Block, Entry, LOG, log::MAX_LINE_BYTES, split_kept};
+use super::{Base, Block, Entry, LOG, log::MAX_LINE_BYTES, split_kept, split_lines};
 
 /// How much of the log is read at a time, unless a line is longer.
 const WINDOW: u64 = 64 << 10;
@@ -226,9 +226,7 @@ impl Reader {
                 };
                 if let Some(block) = entry.blocks.iter().find(is_next) {
                     let data = self.block(block).await?;
-                    let lines = data
-                        .split_inclusive(|byte| *byte == b'\n')
-                        .filter(|line| split_kept(line).0 > Some(offset));
+                    let lines = split_lines(&data).filter(|line| split_kept(line).0 > Some(offset));
                     return Ok(Vec::from_iter(lines).concat());
                 }
                 if entry.state.base == base {
@@ -274,7 +272,7 @@ impl Reader {
         let mut offset = 0;
         loop {
             let (lines, has_more) = self.remaining_lines(file, offset, BATCH_BYTES / 2).await?;
-            for line in lines.split_inclusive(|byte| *byte == b'\n') {
+            for line in split_lines(&lines) {
                 let (end, line) = split_kept(line);
                 offset = end.unwrap_or(offset + line.len() as u64);
                 visit(offset, line)?;

@@ -86,10 +86,16 @@ fn find_pages(path: &Path, above: &mut HashSet<(u64, u64)>, pages: &mut Vec<Path
     Ok(())
 }
 
+/// A reference gets all its lines, so a second copy would repeat them all.
+fn distinct_references(text: &Text) -> impl Iterator<Item = String> {
+    let mut seen = HashSet::new();
+    text.references().into_iter().filter(move |reference| seen.insert(reference.clone()))
+}
+
 /// Each reference's target, and its lines if it is broken as it stands.
 fn targets(text: &Text) -> Vec<(Target<'static>, Vec<usize>)> {
     let (mut targets, mut broken, mut references) = (Vec::new(), Vec::new(), Vec::new());
-    for reference in text.references() {
+    for reference in distinct_references(text) {
         let target = web_target(text, &reference);
         if matches!(&target, Err(Some(fault)) if fault.verdict == Verdict::Broken) {
             broken.push(target);
@@ -356,7 +362,7 @@ impl Tree {
             let (path, name) = &self.files[*file];
             let text = self.layout.read(path)?;
             let (mut found, mut references) = (Vec::new(), Vec::new());
-            for reference in text.references() {
+            for reference in distinct_references(&text) {
                 let fault = text.resolve(&reference).ok().and_then(|url| faults.get(&url));
                 if let Some(fault) = fault.filter(|fault| fault.verdict != Verdict::Skipped) {
                     found.push(fault);

@@ -92,7 +92,7 @@ fn last_good(
         let data: Map<String, Value> = item.fields()?;
         let is_filled = |value: &&Value| !value.is_null() && *value != "" && *value != &json!([]);
         let quality = (data.values().filter(is_filled).count(), item.errors.is_empty());
-        if args.is_late(&item.fetched_at) || quality.0 == 0 || version.profile(&item.rule).is_none() {
+        if args.is_late(item.fetched_at) || quality.0 == 0 || version.profile(&item.rule).is_none() {
             continue;
         }
 
@@ -158,7 +158,7 @@ fn keep_empty_pages(pages: &mut Vec<Input>, path: &Path, args: &RepairArgs) -> a
     let mut reader = lines.from(0);
     while let Some(line) = reader.next_line()? {
         let item = line.item()?;
-        if !args.is_late(&item.fetched_at) {
+        if !args.is_late(item.fetched_at) {
             pages.retain(|page| page.url.as_str() != item.url);
         }
     }

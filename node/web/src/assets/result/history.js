@@ -26,7 +26,9 @@ export async function changesView(context) {
   // The oldest round that is kept has nothing to be compared with.
   const rounds = history.slice(1).reverse().map(({ round, published_at }) => [`${round}`, `Round ${round}, ${dateTime(published_at)}`]);
   if (rounds.length === 0) return card("Changes", empty(FIRST_ROUND));
-  return resultsCard(context, {
+  const held = job.sites.filter(({ state }) => state === "held").map(({ site }) => site);
+  const warning = held.length > 0 && notice("warn", `the changes of a held site show on the Sites tab until it is published: ${held.join(", ")}`);
+  const list = await resultsCard(context, {
     kind: "changes",
     title: "Changes",
     noun: "change",
@@ -40,6 +42,7 @@ export async function changesView(context) {
     plan: (chosen) => ({ filters: chosen }),
     render: (changes, whenEmpty) => changeTable(job.name, changes, whenEmpty),
   });
+  return [warning, list];
 }
 
 /** A value holds until its next change, and the last one until `endMs`. */
