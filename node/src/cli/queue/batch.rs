@@ -15,11 +15,13 @@ pub(super) struct BatchSize {
     messages: u64,
     /// The keys that are expected to have messages.
     keys: u64,
+    /// Whether the last claim has found no more keys than those.
+    has_all_keys: bool,
 }
 
 impl Default for BatchSize {
     fn default() -> Self {
-        Self { messages: MIN_MESSAGES, keys: MIN_MESSAGES }
+        Self { messages: MIN_MESSAGES, keys: MIN_MESSAGES, has_all_keys: false }
     }
 }
 
@@ -27,14 +29,16 @@ impl BatchSize {
     /// The keys of the next claim, and the messages of each. It takes at most `left` messages, which is at least 1.
     pub(super) fn shape(&self, left: u64) -> (u64, u64) {
         let messages = self.messages.min(left);
-        let keys = self.keys.min(messages);
+        // One more shows whether there are new keys. In the last claim, its share would be missing.
+        let keys = messages.min(self.keys + u64::from(self.has_all_keys && messages < left)).max(1);
         (keys, messages / keys)
     }
 
     /// Notes that a claim has got `granted` of the keys that it `asked` for, and how long the reader has `taken`.
     pub(super) fn learn(&mut self, asked: u64, granted: u64, taken: Duration) {
         self.messages = if taken < SLOW { MAX_MESSAGES.min(self.messages * GROWTH) } else { MIN_MESSAGES };
-        self.keys = if granted < asked { granted + 1 } else { asked * GROWTH };
+        self.has_all_keys = granted < asked;
+        self.keys = if self.has_all_keys { granted } else { asked * GROWTH };
     }
 }
 

@@ -28,7 +28,7 @@ export async function changesView(context) {
   if (rounds.length === 0) return card("Changes", empty(FIRST_ROUND));
   const held = job.sites.filter(({ state }) => state === "held").map(({ site }) => site);
   const warning = held.length > 0 && notice("warn", `the changes of a held site show on the Sites tab until it is published: ${held.join(", ")}`);
-  const list = await resultsCard(context, {
+  const list = resultsCard(context, {
     kind: "changes",
     title: "Changes",
     noun: "change",
