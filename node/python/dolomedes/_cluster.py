@@ -18,7 +18,7 @@ from ._options import JobOptions
 from ._page import Callback
 from ._results import Change, Document, Item, Summary, read_lines
 from ._spider import Start, prepare
-from ._tables import to_arrow, to_pandas
+from ._tables import arrow_table, data_frame
 
 # How long a call is repeated while no node answers.
 PATIENCE_SECONDS = 120
@@ -217,12 +217,12 @@ class Job:
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items after the job's end, as a `pyarrow.Table`."""
         self.wait()
-        return to_arrow(self._current(rule), self._callbacks.declared(rule))
+        return arrow_table(self._current(rule), self._callbacks.declared(rule))
 
     def to_pandas(self, rule: str | None = None) -> Any:
         """The same as a `pandas.DataFrame`."""
         self.wait()
-        return to_pandas(self._current(rule), self._callbacks.declared(rule))
+        return data_frame(self._current(rule), self._callbacks.declared(rule))
 
     def sites(self) -> list[dict[str, Any]]:
         """Each site as of the last audit, with its `state`, `rows`, `published_at` and `findings`."""

@@ -25,7 +25,7 @@ from ._page import Callback, Page
 from ._process import Crawler, MemoryFile, binary
 from ._results import Change, Document, Item, Summary, read_lines
 from ._spider import INLINE_BYTES, Spider, Start, prepare
-from ._tables import to_arrow, to_pandas
+from ._tables import arrow_table, data_frame
 from ._tail import LOOP_END, ROUND_START, Tail
 from ._worker import MARKER
 
@@ -255,11 +255,11 @@ class Crawl:
 
     def to_arrow(self, rule: str | None = None) -> Any:
         """The current items as a `pyarrow.Table`."""
-        return to_arrow(self._current(rule), self._spider.callbacks.declared(rule))
+        return arrow_table(self._current(rule), self._spider.callbacks.declared(rule))
 
     def to_pandas(self, rule: str | None = None) -> Any:
         """The current items as a `pandas.DataFrame`."""
-        return to_pandas(self._current(rule), self._spider.callbacks.declared(rule))
+        return data_frame(self._current(rule), self._spider.callbacks.declared(rule))
 
 
 def configured_out(config: str) -> str | None:

@@ -9,6 +9,8 @@ from datetime import date, datetime
 from decimal import Decimal
 from typing import Any
 
+from ._results import Item
+
 # The parsed lines of items.
 Lines = Iterable[Mapping[str, Any]]
 # The names of a declared type in Arrow and in pandas.
@@ -71,11 +73,23 @@ def arrow_type(kind: Any) -> Any:
     return pyarrow.type_for_alias(NAMES[kind][0] if isinstance(kind, type) and kind in NAMES else "null")
 
 
-def to_arrow(items: Lines, fields: Mapping[str, Any] | None = None) -> Any:
+def lines_of(items: Iterable[Item]) -> Lines:
+    return ({"url": item.url, "data": item.data} for item in items)
+
+
+def to_arrow(items: Iterable[Item], fields: Mapping[str, Any] | None = None) -> Any:
     """A `pyarrow.Table` with a column for each field, and `_url`. `fields` gives their types. A column of mixed types holds JSON text."""
+    return arrow_table(lines_of(items), fields or {})
+
+
+def to_pandas(items: Iterable[Item], fields: Mapping[str, Any] | None = None) -> Any:
+    """The same as a `pandas.DataFrame`."""
+    return data_frame(lines_of(items), fields or {})
+
+
+def arrow_table(items: Lines, fields: Mapping[str, Any]) -> Any:
     import pyarrow
 
-    fields = fields or {}
     arrays = {}
     for name, values in columns(items, fields).items():
         is_empty = all(value in (None, []) for value in values) and (name in fields or not values)
@@ -86,11 +100,9 @@ def to_arrow(items: Lines, fields: Mapping[str, Any] | None = None) -> Any:
     return pyarrow.table(arrays)
 
 
-def to_pandas(items: Lines, fields: Mapping[str, Any] | None = None) -> Any:
-    """The same as a `pandas.DataFrame`."""
+def data_frame(items: Lines, fields: Mapping[str, Any]) -> Any:
     import pandas
 
-    fields = fields or {}
     series = {}
     for name, values in columns(items, fields).items():
         types = set(map(type, values))

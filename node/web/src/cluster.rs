@@ -39,6 +39,8 @@ use super::{
 
 /// For a call without which the page can still be shown.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// For the verdict of a job that does not run.
+const FINDINGS_TIMEOUT: Duration = Duration::from_secs(5);
 const CACHED_REPORTS: NonZeroUsize = NonZeroUsize::new(128).unwrap();
 const LOG_LINES: u32 = 20;
 const CONCURRENT_CALLS: usize = 8;
@@ -52,7 +54,9 @@ pub struct ClusterBackend {
     operator: Option<Caller>,
     /// The last report by the id of a job and by node, so that a node's past work stays in the charts while it is down.
     reports: Mutex<LruCache<(String, u64), v1::JobActivityReply>>,
-    findings: Mutex<findings::Cache>,
+    findings: Arc<Mutex<findings::Cache>>,
+    /// Held while the findings are being updated.
+    asking: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl ClusterBackend {
@@ -65,7 +69,8 @@ impl ClusterBackend {
             secure,
             operator: None,
             reports: Mutex::new(LruCache::new(CACHED_REPORTS)),
-            findings: Mutex::default(),
+            findings: Arc::default(),
+            asking: Arc::default(),
         }
     }
 
@@ -86,25 +91,41 @@ impl ClusterBackend {
         Some(reply.ok()?.ok()?.into_inner())
     }
 
-    /// Asks about the jobs whose findings are due, for as long as a poll can wait.
+    /// Asks about the jobs whose findings are due. The calls outlast the poll, or a busy node would never answer one.
     async fn update_findings(&self, caller: &Caller, jobs: &[v1::Job], health: &v1::HealthReply) {
+        let Ok(turn) = self.asking.clone().try_lock_owned() else { return };
+        let (health, limit) = (Arc::new(health.clone()), self.monitor.extend(2 * FINDINGS_TIMEOUT));
         let mut calls = Vec::new();
-        for job in self.findings.lock().due(jobs, health, Instant::now()) {
+        for job in self.findings.lock().due(jobs, &health, Instant::now()) {
             let is_open = matches!(job.state(), v1::JobState::Running | v1::JobState::Failed);
+            // An open job's call may wait for a frozen node.
+            let timeout = if is_open { OPTIONAL_TIMEOUT / 2 } else { FINDINGS_TIMEOUT };
             let request = caller.request(DescribeJobRequest {
                 name: job.name.clone(),
                 with_all_nodes: is_open && job.counts.unwrap_or_default().leased == 0,
-                timeout_ms: OPTIONAL_TIMEOUT.as_millis() as u32 / 2,
+                timeout_ms: timeout.as_millis() as u32,
                 ..Default::default()
             });
+            let (api, cache, job, health) =
+                (self.api.clone(), self.findings.clone(), job.clone(), health.clone());
             calls.push(async move {
-                let view = self.optional(call!(self.api.clone(), JobViewsClient.describe_job(request))).await;
-                let view = view.unwrap_or_default();
-                let described = view.job.as_ref().unwrap_or(job);
-                self.findings.lock().store(described, health, Findings::of(&view), Instant::now());
+                let reply =
+                    tokio::time::timeout(limit, Box::pin(call!(api, JobViewsClient.describe_job(request))))
+                        .await;
+                let view = reply.ok().and_then(Result::ok).map_or_default(Response::into_inner);
+                cache.lock().store(
+                    view.job.as_ref().unwrap_or(&job),
+                    &health,
+                    Findings::of(&view),
+                    Instant::now(),
+                );
             });
         }
-        let all = stream::iter(calls).buffer_unordered(CONCURRENT_CALLS).count();
+
+        let all = tokio::spawn(async move {
+            stream::iter(calls).buffer_unordered(CONCURRENT_CALLS).count().await;
+            drop(turn);
+        });
         let _ = tokio::time::timeout(self.monitor.extend(OPTIONAL_TIMEOUT), all).await;
     }
 }

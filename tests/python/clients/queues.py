@@ -39,10 +39,11 @@ def test_a_message_that_kills_its_consumers_becomes_a_dead_letter(key):
         consumer.wait_for("the fatal message", lambda consumer=consumer: consumer.stdout)
         consumer.kill()
 
-    cluster.start("queue", "take", "work", "--follow", "--", "sh", "-c", script)
+    consumer = cluster.start("queue", "take", "work", "--follow", "--", "sh", "-c", script)
     dead = wait_for("a dead letter", lambda: listed(cluster, "queue", "dead", "work"))
     equal([(it["payload"], it["reason"], it["attempts"]) for it in dead], [("fatal", "lost", 2)])
-    wait_for("the others", lambda: set(done.read_text().split()) == {"a", "c"})
+    consumer.wait_for("the others", lambda: set(done.read_text().split()) >= {"a", "c"})
+    equal(set(done.read_text().split()), {"a", "c"})
 
 
 def test_a_retry_keeps_the_order_of_its_key_and_holds_up_no_other():

@@ -14,6 +14,8 @@ import { badge, clock, empty, failed, plural, sentence } from "./widgets.js";
 const POLL_MS = 2000;
 const TIMEOUT_MS = 10000;
 const TOAST_MS = 6000;
+/** A toast about something that went wrong must not be missed. */
+const WARNING_MS = 30_000;
 
 const ui = { pointer: null, busy: false, toast: null, toastTimer: null, route: parseRoute(location.hash), visits: 0, follower: null };
 
@@ -163,7 +165,7 @@ function toast(tone, text) {
   ui.toastTimer = setTimeout(() => {
     ui.toast = null;
     update();
-  }, TOAST_MS);
+  }, tone === "good" ? TOAST_MS : WARNING_MS);
   update();
 }
 
