@@ -80,6 +80,9 @@ class Child:
         self.descendants()
         self.process.kill()
         self.process.wait()
+        # A shell that outlived its child for a moment would run its next command.
+        for process in self.seen:
+            process.signal(signal.SIGSTOP)
         for process in self.seen:
             process.signal(signal.SIGKILL)
         wait_for("killed processes to end", lambda: not any(map(Process.is_alive, self.seen)))
