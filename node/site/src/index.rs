@@ -1,6 +1,9 @@
 //! What the rounds of a crawl have found at each URL.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    path::Path,
+};
 
 use dolomedes_document::url::{AsWritten as _, CanonicalRules, canonicalize};
 use dolomedes_recrawl::copy::Notices;
@@ -54,6 +57,15 @@ pub(crate) struct Entry {
     pub is_doubtful: bool,
     /// It outlasts later failures.
     pub body: Option<Body>,
+    history: History,
+}
+
+/// The places of a URL's earlier records that decide how a later one is read.
+#[derive(Clone, Copy, Default)]
+struct History {
+    first_success: Option<u64>,
+    last_success: Option<u64>,
+    last_reservation: Option<u64>,
 }
 
 impl Entry {
@@ -78,6 +90,8 @@ pub struct Index {
     pub(crate) start: Option<Url>,
     rules: CanonicalRules,
     records: Lines,
+    /// The place of the first record with each URL, digest and error, among those whose bodies are notices.
+    notices: HashMap<(String, Option<String>, Option<String>), u64>,
 }
 
 impl Index {
@@ -96,6 +110,7 @@ impl Index {
             start: None,
             rules,
             records: Lines::default(),
+            notices: HashMap::new(),
         };
         records.each_record(|place, record| index.add(place, notices.include(&record), record))?;
         index.records = records;
@@ -116,6 +131,20 @@ impl Index {
         })
     }
 
+    /// The places of the records that it needs besides the latest of each URL.
+    pub fn needed_records(&self) -> HashSet<u64> {
+        let mut needed = HashSet::from_iter(self.notices.values().copied());
+        for Entry { body, history, .. } in self.entries.values() {
+            let body = body.as_ref().map(|body| body.place);
+            needed.extend(
+                [body, history.first_success, history.last_success, history.last_reservation]
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        needed
+    }
+
     fn add(&mut self, place: u64, is_notice: bool, record: Record) {
         let observation = record.observation();
         let Ok(url) = Url::parse_as_written(record.requested_url.as_ref().unwrap_or(&record.url)) else {
@@ -129,8 +158,21 @@ impl Index {
         let is_page = record.charset.is_some() && record.outcome == UrlOutcome::Fetched;
         let before = self.entries.remove(&record.url);
         let was_doubtful = before.as_ref().is_some_and(|entry| entry.is_doubtful);
-        let mut body =
-            before.and_then(|entry| entry.body).filter(|_| record.error.as_deref() != Some("reserved"));
+        let (mut body, mut history) = before.map(|entry| (entry.body, entry.history)).unwrap_or_default();
+        if record.error.as_deref() == Some("reserved") {
+            body = None;
+            history.last_reservation = Some(place);
+        }
+        if matches!(record.status, Some(200..300)) {
+            history.first_success.get_or_insert(place);
+            history.last_success = Some(place);
+        }
+        if is_notice {
+            self.notices
+                .entry((record.url.clone(), record.digest.clone(), record.error.clone()))
+                .or_insert(place);
+        }
+
         let is_empty = record.bytes_decoded == 0;
         let is_degraded =
             body.as_ref().is_some_and(|old| is_empty && !old.is_empty || is_page && old.charset.is_none());
@@ -168,6 +210,7 @@ impl Index {
             is_hop: record.hops > 0,
             is_external: record.external,
             body,
+            history,
         };
         self.entries.insert(record.url, entry);
     }

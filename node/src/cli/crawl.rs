@@ -158,7 +158,11 @@ pub(super) fn run(
 }
 
 fn prune(config: &CrawlConfig) -> anyhow::Result<()> {
-    let pruned = dolomedes_crawl::crawl::prune(config, &mut super::progress::counter("lines read"));
+    let pruned = dolomedes_crawl::crawl::prune(
+        config,
+        &Default::default(),
+        &mut super::progress::counter("lines read"),
+    );
     if let Some(message) = pruned.context("the crawl has ended, but --keep has failed")? {
         notice!("{message}");
     }

@@ -252,6 +252,16 @@ def test_two_crawls_keep_their_rows_in_one_database(names):
         equal(database.sql("SELECT _job, wood FROM items_desk ORDER BY 1").split(), ["crawl|oak", f"crawl:{names[1] or 'elm.test'}|elm"])
 
 
+def test_a_long_seed_file_is_refused_only_if_all_of_it_is_excluded():
+    kept, other = Site({"/": html("Kept")}), Site()
+    excluded = "".join(other.url(f"/{number}") + "\n" for number in range(5100))
+    for last, code in [("", 1), (kept.url(), 0)]:
+        folder = Folder()
+        (folder.path / "seeds").write_text(excluded + last)
+        ended = folder.fetch("crawl", "--seeds", "seeds", "--exclude", f":{other.port}/", code=code)
+        equal(("nothing would be fetched" in ended.stderr, "/" in [it.path for it in kept.log], other.log), (not last, bool(last), []))
+
+
 def test_an_exclusion_holds_for_seeds_and_sitemaps():
     kept = Site(default=html("Kept"))
     kept.routes["/robots.txt"] = Response(f"Sitemap: {kept.url('/private/map.xml')}", content_type="text/plain")

@@ -65,6 +65,35 @@ def test_a_later_run_updates_the_copy_and_an_outage_deletes_nothing():
     assert files["edited.html"] == b"mine"
 
 
+def test_updates_do_not_grow_the_state_and_keep_each_last_good_body():
+    folder = Folder()
+    pages = {f"/{name}": html(name, name) for name in ["same", "busy", "emptied", "failing", "a", "b", "c", *range(20)]}
+    site = Site({"/": html(links(*pages)), **pages})
+    download(folder, site)
+    site.routes |= {f"/{name}": html("last good", name) for name in ["emptied", "failing", "a"]}
+    download(folder, site)
+    before = folder.files("copy")
+
+    site.routes |= {"/emptied": Response("", "text/html"), "/failing": Response(status=403)}
+    site.routes |= dict.fromkeys(["/a", "/b", "/c"], html("Back soon"))
+    lines = []
+    for night in range(6):
+        site.routes["/busy"] = html(f"night {night}", "busy")
+        if night == 1:
+            site.routes |= {name: pages[name] for name in ["/b", "/c"]}
+        if night == 5:
+            for name in before:
+                (folder.path / "copy" / name).unlink()
+        assert not download(folder, site)["complete"]
+        [records] = (folder.path / "copy").rglob("pages.jsonl")
+        lines.append(len(records.read_bytes().splitlines()))
+
+    files = folder.files("copy")
+    assert b"night 5" in files["busy.html"]
+    assert files | {"busy.html": b""} == before | {"busy.html": b""}
+    assert lines[3] == lines[4] == lines[5], lines
+
+
 def test_it_resumes_after_a_kill():
     folder, gate = Folder(), Gate(html("Late"))
     site = Site({"/": html(links("/late")), "/late": gate})

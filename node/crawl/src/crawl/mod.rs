@@ -224,7 +224,7 @@ async fn run_embedded(
             }
 
             let own = config.clone();
-            match tokio::task::spawn_blocking(move || prune(&own, &mut |_| {})).await? {
+            match tokio::task::spawn_blocking(move || prune(&own, &Default::default(), &mut |_| {})).await? {
                 Ok(message) => message.into_iter().for_each(|message| watch.notify(message)),
                 Err(error) => {
                     watch.notify(format!("warning: --keep has failed, and is tried again later: {error:#}"))

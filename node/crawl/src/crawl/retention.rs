@@ -1,7 +1,7 @@
 //! `--keep` for an embedded crawl.
 //! Under `--every`, the crawl pauses to prune after each eighth of the age to keep, and at least daily.
 
-use std::{convert::Infallible, future::pending};
+use std::{collections::HashSet, convert::Infallible, future::pending};
 
 use dolomedes_options::clock::wall_ms;
 use dolomedes_results::publication::Publication;
@@ -16,12 +16,18 @@ use crate::{
     publication,
 };
 
-/// Removes outdated history while the crawl's files are closed, and returns what to tell the user. `progress` gets a count of lines. Blocks.
-pub fn prune(config: &CrawlConfig, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Option<String>> {
+/// Removes outdated history while the crawl's files are closed, and returns what to tell the user. `progress` gets a count of lines.
+/// The records at the `pinned` offsets stay. Blocks.
+pub fn prune(
+    config: &CrawlConfig,
+    pinned: &HashSet<u64>,
+    progress: &mut dyn FnMut(u64),
+) -> anyhow::Result<Option<String>> {
     let Some(keep) = config.run.keep else { return Ok(None) };
     trim_timeline(config)?;
     let policy = Policy { keep, is_continuous: config.run.every_ms.is_some(), now_ms: wall_ms() };
-    let pruned = retention::prune(config.sink_settings(), &config.data_dir.join("sinks"), policy, progress)?;
+    let pruned =
+        retention::prune(config.sink_settings(), &config.data_dir.join("sinks"), policy, pinned, progress)?;
     Ok(pruned.message().filter(|_| !config.output.quiet))
 }
 

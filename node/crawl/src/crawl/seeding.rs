@@ -3,14 +3,17 @@
 
 use anyhow::{Context as _, bail};
 use dolomedes_document::url::route;
-use dolomedes_document::url::{CanonicalRules, canonicalize, scope::Scope};
+use dolomedes_document::url::{
+    CanonicalRules, canonicalize,
+    scope::{Scope, ScopeKind},
+};
 use dolomedes_options::redact;
 use dolomedes_raft::command::{Command, NewMessage, QueueId, QueueState, Reply, repeat::Repeat};
 use tokio::sync::mpsc;
 
 use super::AttachedJob;
 use crate::{
-    config::CrawlConfig,
+    config::{CrawlConfig, resolve::require_start},
     frontier::Frontier,
     links::rules::scope_seeds,
     model::{
@@ -43,7 +46,7 @@ pub(super) async fn open_file(config: &mut CrawlConfig) -> anyhow::Result<Option
     config.job.seeds.extend(first);
     // The rest of a longer file may have seeds that are not excluded.
     if !config.job.seeds.is_empty() && reader.streaming_notice().is_none() {
-        crate::config::resolve::require_start(config)?;
+        require_start(config)?;
     }
     Ok(Some(reader))
 }
@@ -93,6 +96,8 @@ pub(super) async fn add_seeds(
         let stored_scope = Scope::new(spec.scope, &scope_seeds(spec, &canonical), &[], &[])?;
         let stored_sites = Sites::new(spec.scope, spec.hash_seed);
         stored_sites.load(frontier, JOB).await?;
+        let exclusions = Scope::new(ScopeKind::Any, &[], &[], &config.job.exclude)?;
+        let mut start = if config.job.seeds.is_empty() { Ok(()) } else { require_start(config) };
         let (mut batches, mut read, mut bad) = (read_ahead(file)?, 0, 0);
         while let Some(lines) = batches.recv().await {
             let mut seeds = Vec::with_capacity(BATCH);
@@ -100,6 +105,9 @@ pub(super) async fn add_seeds(
             for line in lines? {
                 match line {
                     SeedLine::Url(url) => {
+                        if start.is_err() && !exclusions.excludes_site(&url) {
+                            start = Ok(());
+                        }
                         if let Some(hasher) = hasher {
                             let seed = canonicalize(url.clone(), &canonical)?;
                             let site = hasher.of_seed(&seed);
@@ -123,6 +131,7 @@ pub(super) async fn add_seeds(
             watch.set_seeds_read(read);
         }
         watch.set_seeds_read(0);
+        start?;
         let shortfall = Kind::Seeds.at("", &format!("{bad} lines of the seed file are not URLs"));
         frontier.set_shortfall(attached.queue, "", shortfall, bad == 0).await;
         if bad > 0 {

@@ -9,7 +9,7 @@ const LOGOUT: &str = "logout logoff signout signoff abmelden ausloggen deconnexi
     userlogout mylogout";
 const VERBS: &str = "delete destroy remove erase purge wipe untrash unspam approve unapprove reject activate deactivate \
     enable disable unpublish uninstall unsubscribe unfollow unwatch unlike unstar unban unblock unlock revoke revert \
-    rollback suspend toggle upvote downvote dismiss impersonate addtocart addtobasket addtowishlist emptycart clearcart \
+    rollback suspend toggle upvote downvote dismiss impersonate addtocart addtobasket addtowishlist buynow emptycart clearcart \
     emptytrash markread markasread markallread markpatrolled runcron deleteaccount deleteall loeschen supprimer eliminar verwijderen";
 /// Verbs that are also the names of ordinary pages, such as a mail folder. They count only with the id of something.
 const AMBIGUOUS_VERBS: &str = "del trash spam cancel close reopen lock ban block hide flag vote like star follow watch \
@@ -190,6 +190,7 @@ impl<'a> Parts<'a> {
         if self.is_logout() {
             Some(Sign::Logout)
         } else if self.has_verb_in_query()
+            || self.fills_cart()
             || self.has_verb_in_path()
             || self.has_verb_before_name()
             || self.has_bare_word()
@@ -202,7 +203,7 @@ impl<'a> Parts<'a> {
 
     fn is_evident(&self) -> bool {
         let is_verb = |text: &str| is_verb_phrase(text) || is_compound(text);
-        if self.actions().any(is_verb) {
+        if self.actions().any(is_verb) || self.fills_cart() {
             return true;
         }
         if self.query.iter().any(|(name, value)| is_id(value) && is_one_of(VERBS, name) && value != "0") {
@@ -214,6 +215,16 @@ impl<'a> Parts<'a> {
         }
         let is_program = is_one_of(PROGRAMS, self.extension);
         (is_one_of(VERBS, self.name) || is_program && is_verb(self.name)) && !self.is_subject()
+    }
+
+    /// As in `/cart/add?id=7`, `/cart.php?action=add&product_id=7` and `/?controller=cart&add=1&id_product=7`.
+    fn fills_cart(&self) -> bool {
+        let is_cart = |text: &str| words(text).iter().any(|word| is_one_of(CARTS, word));
+        let is_verb = |text: &str| words(text).first().is_some_and(|word| is_one_of(CART_VERBS, word));
+        let has_object = self.is_before_id || self.query.iter().any(|(_, value)| is_id(value));
+        let is_in_cart = is_cart(self.name) || self.query.iter().any(|(_, value)| is_cart(value));
+        let is_ordered = self.actions().any(is_verb) || self.has_parameter(CART_VERBS);
+        has_object && (self.is_below(CARTS) && is_one_of(CART_VERBS, self.name) || is_in_cart && is_ordered)
     }
 
     /// As in `/tickets/7/?take`. Such a word selects no other content, so it is an order or a view of the same page.
@@ -477,9 +488,13 @@ mod tests {
         assert_tells(
             is_evident,
             "/tickets/7/delete /tickets/delete/7 /delete_post.php?id=7 /index.php?action=delete&page=Home
-            /?delete=7 /?add-to-cart=7 /?r=post/delete&id=1 /orders/7/approve/",
+            /?delete=7 /?add-to-cart=7 /?r=post/delete&id=1 /orders/7/approve/
+            /index.php?main_page=index&cPath=1&action=buy_now&products_id=7 /cart/add?id=7 /basket/add/7
+            /cart.php?action=add&product_id=7 /index.php?controller=cart&add=1&id_product=7
+            /index.php?route=checkout/cart/add&product_id=7 /shopping_cart.php?action=update_product&pid=7",
             "/logout /api/delete /p/7/lock /video/7/watch /products/remove-stains/7 /questions/7/delete-a-branch
-            /tag/delete /docs/2/delete.html /list?_wpnonce=1 /?action=edit /?disable=0 /?mode=deleted /t/7/?take",
+            /tag/delete /docs/2/delete.html /list?_wpnonce=1 /?action=edit /?disable=0 /?mode=deleted /t/7/?take
+            /cart /cart?page=2 /docs/cart/add /search?q=basket&page=2 /p/wicker-basket/7 /blog/buy-now-pay-later/7",
         );
     }
 

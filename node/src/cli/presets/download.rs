@@ -1,12 +1,15 @@
 //! `dolomedes download`: a site, its text or its files in a folder.
 
-use std::{io::Write as _, path::Path};
+use std::{io::Write as _, num::NonZero, path::Path};
 
 use anyhow::{Context as _, anyhow};
-use dolomedes_crawl::{config::Preset, crawl::End};
+use dolomedes_crawl::{
+    config::Preset,
+    crawl::{End, prune},
+};
 use dolomedes_document::url::pattern::UrlPatterns;
 use dolomedes_netproto::wire::v1::Shortfall;
-use dolomedes_options::CrawlOptions;
+use dolomedes_options::{CrawlOptions, Keep};
 use dolomedes_rules::ContentFormat;
 use dolomedes_site::copy::{self, Folder, Form, Update};
 use serde::Serialize;
@@ -106,6 +109,8 @@ pub(in crate::cli) fn run(
     let excluded = UrlPatterns::new(&config.job.exclude)?;
     let mut folder = Folder::open(&root, form)
         .with_context(|| format!("cannot use the directory `{}`", root.display()))?;
+    let mut retention = config.clone();
+    retention.run.keep = Some(Keep::Rounds(NonZero::<u64>::MIN));
 
     Run::default().crawl(config, |ended| {
         let index = super::read_index(&ended, rules)?;
@@ -130,6 +135,11 @@ pub(in crate::cli) fn run(
             false => headline(&update, &root) + &super::verdict(&ended, &completeness),
         };
         writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
+
+        if ended.failure().is_none() {
+            prune(&retention, &index.needed_records(), &mut counter("lines read"))
+                .context("the copy is up to date, but its old records cannot be removed")?;
+        }
         Ok(exit)
     })
 }

@@ -9,7 +9,7 @@ mod part_archives;
 mod plan;
 mod rewrite;
 
-use std::{io::Write as _, path::Path};
+use std::{collections::HashSet, io::Write as _, path::Path};
 
 use anyhow::Context as _;
 
@@ -37,11 +37,12 @@ pub struct Pruned {
 }
 
 /// Applies retention to a crawl that is not running. `offsets` is the directory of its committed offsets, and `progress` gets
-/// the number of lines read. Blocks.
+/// the number of lines read. The lines of pages.jsonl that start at the `pinned` offsets stay. Blocks.
 pub fn prune(
     settings: SinkSettings<'_>,
     offsets: &Path,
     policy: Policy,
+    pinned: &HashSet<u64>,
     progress: &mut dyn FnMut(u64),
 ) -> anyhow::Result<Pruned> {
     let offsets = CommittedOffsets::open(offsets)?;
@@ -65,10 +66,12 @@ pub fn prune(
         let mut outdated = history.outdated().into_iter();
         for log in &logs {
             let staged = log.stage(|copy| {
+                let mut offset = 0;
                 log.each_line(progress, |line| {
-                    if outdated.next() != Some(true) {
+                    if outdated.next() != Some(true) || is_page && pinned.contains(&offset) {
                         copy.write_all(line)?;
                     }
+                    offset += line.len() as u64;
                     Ok(())
                 })
             })?;
