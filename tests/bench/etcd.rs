@@ -227,11 +227,12 @@ async fn put(channels: &[Channel], clients: usize, during: Duration) -> anyhow::
     for (number, channel) in (0..clients).zip(channels.iter().cycle()) {
         let mut client = KvClient::new(channel.clone());
         running.spawn(async move {
-            let (mut seen, value) = (Samples::new()?, Bytes::from(vec![b'x'; SIZE]));
+            let (mut seen, mut value) = (Samples::new()?, vec![0; SIZE]);
             for sent in 0_u64.. {
                 if begun.elapsed() >= during {
                     break;
                 }
+                fastrand::fill(&mut value);
                 let since = Instant::now();
                 // Each put uses a new key, as a queued message would.
                 client.put(put_of(format!("message/{number}/{sent}"), value.clone())).await?;

@@ -20,9 +20,9 @@ use std::{
 };
 
 use rocksdb::{
-    Cache, ColumnFamily, DBRecoveryMode, DBWithThreadMode, ErrorKind, IngestExternalFileOptions, ReadOptions,
-    SingleThreaded, SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteBufferManager, WriteOptions,
-    checkpoint::Checkpoint,
+    Cache, ColumnFamily, DBRecoveryMode, DBWithThreadMode, Env, ErrorKind, IngestExternalFileOptions,
+    ReadOptions, SingleThreaded, SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteBufferManager,
+    WriteOptions, checkpoint::Checkpoint,
 };
 
 use self::marks::{Mark, Marks};
@@ -86,9 +86,8 @@ impl RocksEngine {
         let cache = Cache::new_lru_cache(bounds.cache_bytes);
         let memtables = WriteBufferManager::new_write_buffer_manager(bounds.memtable_bytes, false);
         let open = || {
-            // RocksDB's threads inherit the priority of the opening thread.
             if bounds.niceness != 0 {
-                let _ = rustix::process::setpriority_process(None, bounds.niceness);
+                lower_priority(&bounds)?;
             }
             let mut database = options::database(&bounds, Some(&memtables));
             // Without the log, a batch stays whole only if all families are flushed together.
@@ -215,6 +214,15 @@ impl RocksEngine {
             .ingest_external_file_cf_opts(self.view().handle(family)?, &options, files)
             .map_err(|error| self.translate(error))
     }
+}
+
+/// Lowers the priority of this thread, which RocksDB's threads inherit. Those for flushes start halfway, because late flushes
+/// stop all writes, including Raft's.
+fn lower_priority(bounds: &RocksOptions) -> Result<(), rocksdb::Error> {
+    let _ = rustix::process::setpriority_process(None, bounds.niceness / 2);
+    Env::new()?.set_high_priority_background_threads(bounds.flush_threads());
+    let _ = rustix::process::setpriority_process(None, bounds.niceness);
+    Ok(())
 }
 
 /// Locks `dir` for the repair of its files. RocksDB's own lock comes too late for that.

@@ -21,7 +21,7 @@ pub struct RocksOptions {
     pub open_files: i32,
     /// Threads for flushes and compactions.
     pub background_jobs: i32,
-    /// The `nice` value of those threads.
+    /// The `nice` value of the threads for compactions. Those for flushes get half of it.
     pub niceness: i32,
 }
 
@@ -50,6 +50,11 @@ impl RocksOptions {
             background_jobs: i32::try_from(cores / 2).unwrap_or(i32::MAX).clamp(2, 8),
             ..defaults
         }
+    }
+
+    /// The share of the background jobs that RocksDB gives to flushes.
+    pub(super) fn flush_threads(&self) -> i32 {
+        (self.background_jobs / 4).max(1)
     }
 }
 

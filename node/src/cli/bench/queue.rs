@@ -24,8 +24,8 @@ use crate::cli::{Exit, to::To};
 /// Messages that one consumer claims at once.
 const CLAIM_KEYS: u32 = 64;
 const CLAIM_PER_KEY: u32 = 64;
-/// A random payload is a slice of one buffer, at one of this many offsets.
-const PAYLOAD_OFFSETS: usize = 64 << 10;
+/// A payload is a slice of one buffer, at one of this many offsets. They are too many for a compressor to find repeats.
+const PAYLOAD_OFFSETS: usize = 1 << 20;
 
 #[derive(Args)]
 pub(super) struct QueueBench {
@@ -40,7 +40,7 @@ pub(super) struct QueueBench {
     /// Message size
     #[arg(long, value_name = "SIZE", default_value_t = 200, value_parser = |text: &str| units::bytes_in(text, 0..=65_536))]
     size: u32,
-    /// Fill messages with random bytes, which cannot be compressed
+    /// Fill messages with random bytes, which cannot be compressed [default: JSON text]
     #[arg(long)]
     random: bool,
     /// Number of distinct message keys
@@ -93,6 +93,7 @@ async fn measure(
     for name in names {
         client.create_queue(name, v1::QueueRules::default()).await.context("cannot create the queue")?;
     }
+    let payloads = payloads(bench);
     let begun = Instant::now();
     let end = begun + Duration::from_secs(bench.seconds);
     let stop = Arc::new(AtomicBool::new(false));
@@ -103,9 +104,9 @@ async fn measure(
         let mine = (0..bench.producers).filter(|n| n % bench.queues == index_of(names, name));
         for number in mine {
             let (bench, producer, client) = (bench.clone(), producer.clone(), client.clone());
-            let (queue, published) = (name.clone(), published.clone());
+            let (queue, published, payloads) = (name.clone(), published.clone(), payloads.clone());
             producing.spawn(async move {
-                produce(&bench, &producer, &client, &queue, number, end, &published).await
+                produce(&bench, &producer, &client, &queue, (number, payloads), end, &published).await
             });
         }
     }
@@ -143,6 +144,28 @@ async fn measure(
     Ok(result(bench, &puts, publishing, &done, cycling))
 }
 
+/// The buffer of all payloads. Its JSON has the same keys throughout and random values, as the events of a service have.
+fn payloads(bench: &QueueBench) -> Bytes {
+    let length = bench.size as usize + PAYLOAD_OFFSETS;
+    if bench.random {
+        return std::iter::repeat_with(|| fastrand::u8(..)).take(length).collect();
+    }
+
+    let word = || String::from_iter((0..fastrand::u8(4..10)).map(|_| fastrand::lowercase()));
+    let mut text = String::new();
+    while text.len() < length {
+        let event = json!({
+            "id": format!("{:032x}", fastrand::u128(..)),
+            "url": format!("https://{}.example/products/{}", word(), word()),
+            "name": format!("{} {} {}", word(), word(), word()),
+            "price": f64::from(fastrand::u16(..)) / 100.0,
+            "in_stock": fastrand::bool(),
+        });
+        text.push_str(&event.to_string());
+    }
+    text.into()
+}
+
 fn index_of(names: &[String], name: &str) -> u32 {
     names.iter().position(|other| other == name).and_then(|at| u32::try_from(at).ok()).unwrap_or(0)
 }
@@ -152,7 +175,7 @@ async fn produce(
     producer: &Producer,
     client: &Client,
     queue: &str,
-    number: u32,
+    (number, payloads): (u32, Bytes),
     end: Instant,
     published: &AtomicU64,
 ) -> anyhow::Result<Samples> {
@@ -160,11 +183,6 @@ async fn produce(
     // Polled by this task: a task for each message would cost more than sending it.
     let mut flights = FuturesUnordered::new();
     let size = bench.size as usize;
-    let mut payloads = vec![b'x'; size + PAYLOAD_OFFSETS];
-    if bench.random {
-        fastrand::fill(&mut payloads);
-    }
-    let payloads = Bytes::from(payloads);
     let mut sent = u64::from(number);
     // The producers take turns.
     let turn = bench.rate.map(|rate| Duration::from_secs(1) / rate);
@@ -180,7 +198,7 @@ async fn produce(
             due = turn.map(|turn| since + turn * bench.producers);
             let key = format!("key-{}", sent % bench.keys.max(1));
             sent = sent.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(7);
-            let offset = if bench.random { fastrand::usize(..PAYLOAD_OFFSETS) } else { 0 };
+            let offset = fastrand::usize(..PAYLOAD_OFFSETS);
             let payload = payloads.slice(offset..offset + size);
             let message = v1::NewMessage { key: key.into(), payload, ..v1::NewMessage::default() };
             flights.push(async move {

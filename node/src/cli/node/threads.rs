@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// The `nice` value of all threads outside consensus.
+/// The `nice` value of the threads outside consensus, apart from RocksDB's flushes.
 pub(super) const NICENESS: i32 = 10;
 /// The threads for peers only decrypt and frame what they pass on to Raft's threads.
 const CORES_PER_PEER_THREAD: usize = 4;
