@@ -12,29 +12,45 @@ const MIN_REPLACED: usize = 3;
 /// Decides whether a site's 404s and redirects are believed. An outage may give them for a whole site, or for a part of it.
 pub struct Guard {
     has_live_seed: bool,
-    pages: u64,
+    files: Count,
+    /// Their assets stay when they go, and would hide that.
+    pages: Count,
+}
+
+#[derive(Default)]
+struct Count {
+    all: u64,
     missing: u64,
 }
 
+impl Count {
+    fn add(&mut self, observation: Observation) {
+        self.all += 1;
+        self.missing += u64::from(matches!(observation, Observation::Gone | Observation::Detour));
+    }
+}
+
 impl Guard {
-    /// `pages` has the latest observation of each page in the copy.
-    pub fn new(has_live_seed: bool, pages: impl IntoIterator<Item = Observation>) -> Self {
-        let mut guard = Self { has_live_seed, pages: 0, missing: 0 };
-        for observation in pages {
-            guard.pages += 1;
-            guard.missing += u64::from(matches!(observation, Observation::Gone | Observation::Detour));
+    /// `files` has the latest observation of each file in the copy, and whether it is a page.
+    pub fn new(has_live_seed: bool, files: impl IntoIterator<Item = (Observation, bool)>) -> Self {
+        let mut guard = Self { has_live_seed, files: Count::default(), pages: Count::default() };
+        for (observation, is_page) in files {
+            guard.files.add(observation);
+            if is_page {
+                guard.pages.add(observation);
+            }
         }
         guard
     }
 
     /// Whether the site works.
     pub fn is_sound(&self) -> bool {
-        self.has_live_seed && !is_collapse(self.missing, self.pages)
+        self.has_live_seed && [&self.files, &self.pages].iter().all(|it| !is_collapse(it.missing, it.all))
     }
 
-    /// Whether it keeps any page.
+    /// Whether it keeps any file.
     pub fn is_outage(&self) -> bool {
-        !self.is_sound() && self.missing > 0
+        !self.is_sound() && self.files.missing > 0
     }
 }
 

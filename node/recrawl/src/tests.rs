@@ -352,7 +352,7 @@ fn a_copy_loses_no_page_if_its_seed_or_most_pages_are_missing() {
         (true, [Version, Moved, Moved, Failure], true),
         (false, [Gone, Version, Version, Version], false),
     ] {
-        assert_eq!(Guard::new(has_live_seed, pages).is_sound(), is_sound, "{pages:?}");
+        assert_eq!(Guard::new(has_live_seed, pages.map(|it| (it, true))).is_sound(), is_sound, "{pages:?}");
     }
 }
 

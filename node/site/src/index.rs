@@ -26,6 +26,8 @@ pub(crate) struct Body {
     pub charset: Option<String>,
     pub title: Option<String>,
     pub digest: Option<String>,
+    /// Whether it is HTML.
+    pub is_page: bool,
     is_empty: bool,
     /// That of its record.
     place: u64,
@@ -66,11 +68,19 @@ struct History {
     first_success: Option<u64>,
     last_success: Option<u64>,
     last_reservation: Option<u64>,
+    /// A 404 or a redirect.
+    last_absence: Option<u64>,
 }
 
 impl Entry {
     pub(crate) fn is_gone(&self) -> bool {
         self.observation == Observation::Gone && self.status.is_some() && !self.is_reserved()
+    }
+
+    /// Whether it has been gone or redirected since its body was stored, and nothing shows that it is back.
+    pub(crate) fn is_absent(&self) -> bool {
+        let is_back = self.is_live() && !self.is_doubtful;
+        !is_back && self.history.last_absence > self.body.as_ref().map(|body| body.place)
     }
 
     pub(crate) fn is_reserved(&self) -> bool {
@@ -136,10 +146,9 @@ impl Index {
         let mut needed = HashSet::from_iter(self.notices.values().copied());
         for Entry { body, history, .. } in self.entries.values() {
             let body = body.as_ref().map(|body| body.place);
+            let History { first_success, last_success, last_reservation, last_absence } = *history;
             needed.extend(
-                [body, history.first_success, history.last_success, history.last_reservation]
-                    .into_iter()
-                    .flatten(),
+                [body, first_success, last_success, last_reservation, last_absence].into_iter().flatten(),
             );
         }
         needed
@@ -190,11 +199,12 @@ impl Index {
                 charset,
                 title: record.title,
                 digest: record.digest,
+                is_page,
                 is_empty,
                 place,
             });
         }
-        let entry = Entry {
+        let mut entry = Entry {
             url: record.url.clone(),
             observation,
             status: record.status,
@@ -212,6 +222,9 @@ impl Index {
             body,
             history,
         };
+        if entry.is_gone() || entry.redirect_to.is_some() {
+            entry.history.last_absence = Some(place);
+        }
         self.entries.insert(record.url, entry);
     }
 

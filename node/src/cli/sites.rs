@@ -138,13 +138,19 @@ fn show(log: &ItemLog, wanted: &str, as_json: bool) -> anyhow::Result<Exit> {
         );
     }
 
+    let mut has_changes = false;
     let mut print = |change: Difference| {
+        has_changes = true;
         let text = if as_json { serde_json::to_string(&change)? } else { change.to_string() };
         Ok(writeln!(std::io::stdout(), "{text}")?)
     };
     let shown = feed::held(log, name, &mut print).map(|more| {
         if more > 0 {
             eprintln!("{more} more items are gone");
+        } else if !has_changes && site.hold.is_some() {
+            eprintln!(
+                "the held round has no row that differs; an item that has lost its key is not among its rows"
+            );
         }
     });
     unless_closed(shown).map(|()| Exit::Done)

@@ -80,6 +80,15 @@ def test_a_link_switches_neither_currency_nor_language(switch, cookie):
     equal((kinds(site.url(switch), site.url()), site.log[-1].headers["Cookie"]), ([], cookie))
 
 
+def test_a_probe_does_not_switch_the_currency_either():
+    aliases = [f"/alias{name}" for name in "abcdefgh"]
+    site = Site({"/": html(links("/to?currency=SEK", *aliases)), **dict.fromkeys(aliases, html("The same page", "Alias"))})
+    site.routes["/to"] = html("Prices are in kronor now", headers={"Set-Cookie": "currency=SEK; Path=/"})
+    equal(kinds(site.url(), "--per-host", 1), [])
+    assert len(site.requests("/to")) > 1, "the switch was not probed"
+    equal({request.headers["Cookie"] for request in site.log}, {None})
+
+
 @pytest.mark.parametrize("added", [["--sink", "csv"], ["--content", "text"], ["--metadata"]])
 def test_what_is_added_later_needs_a_round(added):
     folder, arguments = Folder(), [shop().url(), *rules(key=["sku"]), "--only-changes"]

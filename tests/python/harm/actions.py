@@ -45,6 +45,14 @@ def test_a_known_action_is_skipped_once_the_crawl_has_credentials():
     contains(job.stderr, "--follow-action")
 
 
+def test_a_crawl_puts_nothing_into_a_cart():
+    orders = "<a href=/warenkorb/hinzufuegen/7>In den Warenkorb</a><a href=/commander.php?article=7><b>Ajouter au panier</b></a>"
+    others = links("/cart/add?id=7", "/shop.php?action=buy_now&products_id=7") + "<a href=/p/7>Lamp</a><a href=/p/7>Add to cart</a>"
+    site = Site({"/": html(orders + others)}, default=html("Page"))
+    contains(crawl(site.url()).stderr, "/warenkorb/hinzufuegen/*")
+    assert requested(site) == {"/p/7"}
+
+
 def test_a_crawl_without_credentials_skips_only_evident_actions():
     pages = ["/p/7/lock", "/api/delete", "/products/remove-stains/7", "/logout", "/p/7/reviews"]
     marked = "<a href=/x?7 onclick='return confirm(1)'></a><a href=/posts/2 data-method=delete></a><a href=/p/7/reviews class=btn></a>"

@@ -94,6 +94,48 @@ def test_updates_do_not_grow_the_state_and_keep_each_last_good_body():
     assert lines[3] == lines[4] == lines[5], lines
 
 
+def test_a_shortened_journal_still_tells_our_files_from_edited_ones():
+    folder = Folder()
+    site = Site({"/": html(links("/mine")), "/mine": html("theirs")})
+    download(folder, site)
+    (folder.path / "copy/mine.html").write_text("mine")
+    for night in range(10):
+        site.routes["/"] = html(f"night {night}" + links("/mine"))
+        update = download(folder, site)
+        assert (update["written"], update["edited"]) == (1, ["mine.html"])
+    [journal] = (folder.path / "copy").rglob("written.jsonl")
+    assert journal.read_text().count("digest") < 10
+
+
+@pytest.mark.parametrize("failure", [html("Back soon"), Response(status=403)])
+def test_an_outage_does_not_bring_back_a_deleted_page(failure):
+    folder = Folder()
+    pages = {f"/{name}": html(name, name) for name in ["a", "b", "c", "gone"]}
+    site = Site({"/": html(links(*pages)), **pages})
+    download(folder, site)
+    site.routes["/"] = html(links("/a", "/b", "/c"))
+    del site.routes["/gone"]
+    assert download(folder, site)["removed"] == 1
+    before = folder.files("copy")
+
+    site.routes |= dict.fromkeys(pages, failure)
+    for _ in range(3):
+        download(folder, site)
+        assert folder.files("copy") == before
+    site.routes |= {"/": html(links(*pages)), **pages}
+    download(folder, site, "--strict")
+    assert b"gone" in folder.files("copy")["gone.html"]
+
+
+def test_assets_do_not_hide_that_most_pages_are_gone():
+    folder = Folder()
+    pages = {f"/{number}": html(f"<img src=/{number}.png>", str(number)) for number in range(4)}
+    site = Site({"/": html(links(*pages)), **pages, **{f"{path}.png": PNG for path in pages}})
+    download(folder, site, "--strict")
+    site.routes |= dict.fromkeys(pages, Response(status=404))
+    assert [it["kind"] for it in download(folder, site, "--strict", code=3)["shortfalls"]] == ["gone_held"]
+
+
 def test_it_resumes_after_a_kill():
     folder, gate = Folder(), Gate(html("Late"))
     site = Site({"/": html(links("/late")), "/late": gate})

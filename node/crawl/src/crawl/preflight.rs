@@ -93,7 +93,12 @@ impl Preflight {
         let Stages { requester, links, .. } = &*self.stages;
         let max_body =
             matches!(probe, Probe::Rejection | Probe::Anonymous | Probe::Session).then_some(PROBE_BODY_BYTES);
-        let call = Call { is_anonymous: probe == Probe::Anonymous, ..requester.call(url, max_body) };
+        // The page may be a link that switches the currency or language.
+        let call = Call {
+            is_anonymous: probe == Probe::Anonymous,
+            keeps_locale: true,
+            ..requester.call(url, max_body)
+        };
         let mut reply = requester.send(call, sent).await;
 
         // A gate that only renews a cookie is no block.

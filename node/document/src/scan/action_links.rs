@@ -1,6 +1,11 @@
 //! The links of a page whose markup shows that they change something. A core.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::LazyLock,
+};
+
+use regex::Regex;
 
 use super::{
     element::{Element, ElementSet},
@@ -10,12 +15,21 @@ use super::{
 
 const STARTS: ElementSet = ElementSet::of(&[Element::A, Element::Area, Element::Button]);
 const ENDS: ElementSet = ElementSet::of(&[Element::A]);
+/// What shops write on a link that puts a product into the cart.
+const CART_LABELS: &str = "add to (my |your |shopping )?(cart|basket|bag|trolley)|in den (warenkorb|einkaufswagen)( legen)?|\
+    ajouter au panier|(a(ñ|&ntilde;)adir|agregar) (al carrito|a la cesta)|adicionar ao carrinho|aggiungi al carrello|\
+    (in|toevoegen aan) winkel(wagen|mand(je)?)|(dodaj )?do koszyka|((přidat|vložit) )?do košíku|(добавить )?в корзину|\
+    lägg i varukorg(en)?|læg i kurv|sepete ekle|カートに入れる|加入购物车|加入購物車|장바구니 담기";
+/// Bytes of a link's content in which its label must end.
+const MAX_LABEL_BYTES: usize = 512;
 
 /// What shows that a link changes something, from the weakest evidence to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     /// It looks like a button.
     Button,
+    /// Its whole label says that it fills the cart.
+    Order,
     /// It is requested with another method than GET.
     Method,
     /// It asks first, and then requests its URL like any link.
@@ -26,6 +40,18 @@ pub enum Mark {
 pub(super) fn may_mark(name: &[u8]) -> bool {
     let has = |word: &[u8]| name.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
     name.len() > "class".len() && (has(b"onclick") || has(b"confirm") || has(b"method") || has(b"hx-"))
+}
+
+/// Whether the link whose content starts this text has only a label such as "Add to cart", and perhaps an icon.
+pub(super) fn is_order(content: &str) -> bool {
+    static LABEL: LazyLock<Option<Regex>> = LazyLock::new(|| {
+        let padding =
+            r"(?:[\s+!›»]|&nbsp;|</?(?:span|div|i|b|strong|em|button|svg|use|path)(?:[\s/][^>]*)?>)*";
+        Regex::new(&format!(r"(?i)\A{padding}(?:{CART_LABELS}){padding}</a[\s>]")).ok()
+    });
+    LABEL
+        .as_ref()
+        .is_some_and(|label| label.is_match(&content[..content.floor_char_boundary(MAX_LABEL_BYTES)]))
 }
 
 /// The references, as written, of the links that have a mark.
@@ -51,7 +77,7 @@ pub fn find(html: &str, syntax: Syntax) -> BTreeMap<String, Mark> {
 
     let plain = BTreeSet::from_iter(links.iter().filter(|(_, mark)| mark.is_none()).map(|(href, _)| href));
     let mut marked = BTreeMap::new();
-    for wanted in [Mark::Button, Mark::Method, Mark::Confirmation] {
+    for wanted in [Mark::Button, Mark::Order, Mark::Method, Mark::Confirmation] {
         for (href, mark) in &links {
             if *mark == Some(wanted) && (wanted == Mark::Confirmation || !plain.contains(href)) {
                 marked.insert(href.clone(), wanted);
@@ -81,7 +107,12 @@ fn read_link(tokenizer: &Tokenizer<'_>) -> Option<(String, Option<Mark>)> {
     }
 
     let href = href.filter(|href| !href.is_empty() && !href.starts_with('#'))?;
-    let marks = [(names_method, Mark::Method), (confirms, Mark::Confirmation), (is_button, Mark::Button)];
+    let marks = [
+        (names_method, Mark::Method),
+        (confirms, Mark::Confirmation),
+        (is_order(tokenizer.rest()), Mark::Order),
+        (is_button, Mark::Button),
+    ];
     Some((href, marks.into_iter().find_map(|(applies, mark)| applies.then_some(mark))))
 }
 
@@ -100,6 +131,16 @@ mod tests {
             <a href=c data-turbo-method=delete data-turbo-confirm=Sure></a><a href=c></a>
             <a href=f onclick=track('confirmation')></a><a href=d data-method=get></a><a href=e hx-post=e></a><a href=# data-confirm=Sure></a>";
         assert_eq!(Vec::from_iter(find(html, Syntax::Html).into_keys()), ["a", "b", "e"]);
+    }
+
+    #[test]
+    fn an_order_is_known_by_its_whole_label() {
+        let html = "<a href=a>In den Warenkorb</a><a href=b class=btn><i class=icon></i> <span>ADD TO BAG</span>\n</a>
+            <a href=c>A&ntilde;adir al carrito</a><a href=d>В корзину</a>
+            <a href=e>Add to cart</a><a href=e>Lamp</a><a href=f><img src=f>Lamp <span>Add to cart</span></a>
+            <a href=g>Add to cart buttons that work</a><a href=h>Wicker basket</a><a href=i></a>Add to cart</a>";
+        let orders = ["a", "b", "c", "d"].map(|it| (it.into(), Mark::Order));
+        assert_eq!(Vec::from_iter(find(html, Syntax::Html)), orders);
     }
 
     #[test]

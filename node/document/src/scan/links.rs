@@ -160,7 +160,7 @@ pub struct PageScan<'a> {
     pub links: Vec<Link<'a>>,
     /// Links seen, dropped ones included.
     pub links_seen: usize,
-    /// Whether a link may ask for confirmation or name a method; see [`action_links::find`].
+    /// Whether a link may ask for confirmation, name a method or fill a cart; see [`action_links::find`].
     pub may_have_actions: bool,
     /// Which caps were hit.
     pub capped: Capped,
@@ -307,6 +307,7 @@ impl<'a> Scanner<'a, '_> {
             }
         }
         let Some(href) = href.and_then(|href| self.bounded(href)) else { return };
+        self.page.may_have_actions |= action_links::is_order(self.tokenizer.rest());
         let rel = rel.and_then(|rel| self.bounded(rel)).map_or_default(|rel| Rel::of(&rel));
         self.push(strip(href), kind, rel);
     }

@@ -186,6 +186,11 @@ impl<'a> Tokenizer<'a> {
         self.attributes_capped
     }
 
+    /// The text behind the tag returned last.
+    pub(super) fn rest(&self) -> &'a str {
+        self.text.get(self.at..).unwrap_or_default()
+    }
+
     /// The name of `tag` as tokenized: lower case, NUL replaced.
     pub fn name(&self, tag: Tag) -> String {
         tokenized_name(&self.text[tag.name.0..tag.name.1])

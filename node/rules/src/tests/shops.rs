@@ -240,6 +240,17 @@ fn a_list_with_its_own_order_button_is_no_product() {
 }
 
 #[test]
+fn a_single_card_is_another_product() {
+    for card in [
+        "<ul><li><a href=/item?id=7>Glass teapot</a> <span>£290.95</span> <a class=btn href=/basket?add=7>Add to basket</a></ul>",
+        "<div><article><a href=/p/7>Teapot</a><p class=price>£290.95</p><button>Add to cart</button></article></div>",
+        "<div><div class=product-tile><a href=/p/7><b>Teapot</b></a><p class=price>£290.95</div></div>",
+    ] {
+        assert_eq!(item_at("product", URL, &format!("<h1>Teapots</h1>{card}")), Value::Null, "{card}");
+    }
+}
+
+#[test]
 fn a_product_without_a_price_is_known_by_its_code() {
     let page = format!(
         "<div><h1 class=product_title>Well pump</h1><p class=price></p><p>SKU: <b class=sku>WP-40</b></div>{}",

@@ -16,6 +16,11 @@ use crate::bodies::digest_in;
 
 /// The directory for our own state, which no URL can name.
 const STATE: &str = ".dolomedes";
+const JOURNAL: &str = "written.jsonl";
+/// A longer journal is shortened.
+const JOURNAL_LINES_PER_FILE: usize = 4;
+/// In the journal, for a path that stays reserved although its file is gone or edited.
+const NO_DIGEST: &str = "none";
 
 /// A line of the journal. It is written before its file.
 #[derive(Serialize, Deserialize)]
@@ -79,8 +84,7 @@ impl Folder {
         // The state has cookies, and a copy is often published.
         fs::set_permissions(root.join(STATE), Permissions::from_mode(0o700))
             .or_else(|error| if error.kind() == ErrorKind::PermissionDenied { Ok(()) } else { Err(error) })?;
-        let journal =
-            File::options().read(true).append(true).create(true).open(state.join("written.jsonl"))?;
+        let journal = File::options().read(true).append(true).create(true).open(state.join(JOURNAL))?;
         journal.try_lock().context("another `download` is using it; wait for that to end")?;
 
         let lines = BufReader::new(journal.try_clone()?).split(b'\n');
@@ -93,7 +97,9 @@ impl Folder {
             digests: HashSet::new(),
             taken: HashMap::new(),
         };
+        let mut count = 0;
         for line in lines {
+            count += 1;
             // A line that a crash has cut has no file.
             let Ok(Written { url, path, digest }) = serde_json::from_slice(&line?) else { continue };
             if path.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
@@ -106,7 +112,31 @@ impl Folder {
             folder.digests.insert((path.clone(), digest));
             folder.paths.insert(url, path);
         }
+        if count > JOURNAL_LINES_PER_FILE * folder.paths.len() + 1 {
+            folder.shorten_journal()?;
+        }
         Ok(folder)
+    }
+
+    /// Leaves one line for each URL, with the digest of its file if we have written that.
+    fn shorten_journal(&mut self) -> anyhow::Result<()> {
+        let mut lines = String::new();
+        for (url, path) in &self.paths {
+            let own =
+                self.current(path)?.filter(|digest| self.digests.contains(&(path.clone(), digest.clone())));
+            let digest = own.unwrap_or_else(|| NO_DIGEST.to_owned());
+            lines += &format!(
+                "\n{}",
+                serde_json::to_string(&Written { url: url.clone(), path: path.clone(), digest })?
+            );
+        }
+
+        let path = self.state.join(JOURNAL);
+        self.journal = dolomedes_storage::file::replace_via(&path, &path.with_extension("new"), |file| {
+            file.lock()?;
+            file.write_all(lines.as_bytes())
+        })?;
+        Ok(())
     }
 
     /// Takes the first free path. A directory can be shared, but not through a symbolic link.

@@ -91,7 +91,8 @@ pub fn update(
 ) -> anyhow::Result<Update> {
     let (pages, owners) = choose(index, folder)?;
     let has_live_seed = index.entries.values().any(|entry| entry.is_seed && entry.is_live());
-    let guard = Guard::new(has_live_seed, pages.iter().map(|(entry, _)| entry.observation));
+    let guard =
+        Guard::new(has_live_seed, pages.iter().map(|(entry, body)| (entry.observation, body.is_page)));
     let mut copier = Copier {
         index,
         is_sound: guard.is_sound(),
@@ -182,7 +183,7 @@ fn choose<'a>(index: &'a Index, folder: &mut Folder) -> anyhow::Result<Chosen<'a
     let mut firsts = BTreeMap::new();
     for entry in index.entries.values() {
         let Some(body) = &entry.body else { continue };
-        if (entry.is_gone() || entry.redirect_to.is_some()) && !folder.has_own(&entry.url)? {
+        if entry.is_absent() && !folder.has_own(&entry.url)? {
             continue;
         }
         let url = Url::parse_as_written(&entry.url)?;

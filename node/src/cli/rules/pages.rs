@@ -38,7 +38,8 @@ pub(super) struct Pages {
     max_body: u64,
     delay: Duration,
     clock: Clock,
-    robots: Mutex<HashMap<String, RobotsVerdict>>,
+    /// By host, the verdict and why its robots.txt cannot be read.
+    robots: Mutex<HashMap<String, (RobotsVerdict, Option<String>)>>,
 }
 
 impl Pages {
@@ -127,12 +128,16 @@ impl Gate for Pages {
             if !robots.contains_key(&host) {
                 tokio::time::sleep(self.delay).await;
                 let fetched = self.requester.robots(&host, None, self.delay, &|| {}).await;
-                robots.insert(host.clone(), fetched.verdict);
+                robots.insert(host.clone(), (fetched.verdict, fetched.cause.map(|cause| cause.to_string())));
             }
 
-            let verdict = robots.get(&host).filter(|verdict| verdict.allows(url));
-            let verdict =
-                verdict.with_context(|| format!("robots.txt disallows {url}, or cannot be read"))?;
+            let (verdict, cause) = &robots[&host];
+            if !verdict.allows(url) {
+                return Err(match cause {
+                    Some(cause) => anyhow!("cannot fetch {url}: {cause}"),
+                    None => anyhow!("robots.txt disallows {url}"),
+                });
+            }
             let asked = verdict.crawl_delay().unwrap_or_default().min(Duration::from_secs(60));
             tokio::time::sleep(self.delay.max(asked)).await;
             Ok(None)

@@ -306,7 +306,7 @@ impl LinkCollector<'_> {
                 let Some(reason) = guard.check_marked(&url, mark) else { continue };
                 let link = &url[..url::Position::AfterQuery];
                 // A rule that selects a button says that it leads to a page.
-                if mark == Mark::Button && self.followed_by_rules.contains(link) {
+                if matches!(mark, Mark::Button | Mark::Order) && self.followed_by_rules.contains(link) {
                     continue;
                 }
                 self.marked_actions.insert(link.to_owned(), (reason, mark));

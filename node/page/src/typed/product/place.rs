@@ -148,7 +148,8 @@ fn is_hidden_by_class(element: Ref<'_>) -> bool {
         && !classes().any(shows)
 }
 
-/// The node from which a block is about another product: its linked name, or all of it if its neighbour is built alike.
+/// The node from which a block is about another product: its linked name, or all of it if its neighbour is built alike or it
+/// is the only entry of a list.
 fn card(block: Ref<'_>) -> Option<NodeId> {
     let links = links_of(block)?;
     let own = links.first()?;
@@ -160,7 +161,19 @@ fn card(block: Ref<'_>) -> Option<NodeId> {
     let is_element = |it: &Ref<'_>| it.value().is_element();
     let neighbours =
         [block.prev_siblings().take(4).find(is_element), block.next_siblings().take(4).find(is_element)];
-    if neighbours.into_iter().flatten().any(is_like) { Some(block.id()) } else { links.name }
+    let is_alone = neighbours.iter().all(Option::is_none) && links.has_figure && is_linked_entry(block);
+    if is_alone || neighbours.into_iter().flatten().any(is_like) { Some(block.id()) } else { links.name }
+}
+
+/// Whether a block is an entry of a list or a card, and its first text is a link.
+fn is_linked_entry(block: Ref<'_>) -> bool {
+    let is_text = |it: &Ref<'_>| it.value().as_text().is_some_and(|text| !text.trim().is_empty());
+    let is_entry = matches!(tag(block.value()), "li" | "article")
+        || class_words(block).any(|it| matches!(it, "card" | "tile"));
+    is_entry
+        && block.descendants().find(is_text).is_some_and(|text| {
+            text.ancestors().take_while(|it| *it != block).any(|it| link_target(it).is_some())
+        })
 }
 
 /// The words of an element's classes, and of its other names.
