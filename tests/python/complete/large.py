@@ -106,7 +106,8 @@ def test_a_file_larger_than_any_record_is_archived_in_little_memory():
     crawl = Crawl(site.url(), "--warc", "--max-body", "4GiB", "--strict", "--every", "1h")
     crawler = crawl.start()
     pages = crawl.out / "pages.jsonl"
-    crawler.wait_for("the file", lambda: pages.exists() and "/file" in pages.read_text())
+    # An edit build takes up to 40 CPU-seconds for it, and a test may get only a third of a core.
+    crawler.wait_for("the file", lambda: pages.exists() and "/file" in pages.read_text(), timeout=240)
     peak = re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{crawler.process.pid}/status").read_text())[1]
     crawler.process.send_signal(signal.SIGTERM)
     crawler.finish(None)

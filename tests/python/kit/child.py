@@ -55,12 +55,12 @@ class Child:
         self.seen.update(found)
         return found
 
-    def wait_for(self, what: str, condition: Callable[[], T | None]) -> T:
+    def wait_for(self, what: str, condition: Callable[[], T | None], timeout: float = TIMEOUT) -> T:
         def check() -> T | None:
             assert self.is_running(), f"exit code {self.process.returncode} before {what}:\n{self.stderr}"
             return condition()
 
-        return wait_for(what, check)
+        return wait_for(what, check, timeout)
 
     def finish(self, code: int | None = 0, timeout: float = TIMEOUT) -> "Child":
         """Waits for the exit, and checks its code unless that is None."""
