@@ -1,4 +1,4 @@
-//! The clients of the etcd ports. Each call goes to a random node, whether or not that is up.
+//! The clients of the etcd ports. Each call goes to a random node, whether or not that is up. Only the calls that take a lock stay with one node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,8 +27,8 @@ use crate::history::{locks::Guarded, watch::Change};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(50);
-/// In seconds. A lease is for one turn, and gets no keepalive.
-const LEASE_TTL: i64 = 3;
+/// In seconds. A lease is for one turn, and gets no keepalive. It must outlast the wait for the lock, also if commits are slow.
+const LEASE_TTL: i64 = 10;
 
 #[derive(Clone)]
 pub(super) struct Ports(Vec<Channel>);
@@ -105,9 +105,11 @@ pub(super) async fn hold(
     let mut writes = Vec::new();
     while !shared.stopped() {
         let grant = LeaseGrantRequest { ttl: LEASE_TTL, id: 0 };
-        let Some(lease) = answer(LeaseClient::new(ports.any()).lease_grant(grant)).await else { continue };
-        take_turn(&shared, &ports, client, lease.id, &mut writes).await;
-        answer(LeaseClient::new(ports.any()).lease_revoke(LeaseId { id: lease.id })).await;
+        // With a node down, a new choice for each call would leave most turns unfinished, and their keys in the line.
+        let node = Ports(vec![ports.any()]);
+        let Some(lease) = answer(LeaseClient::new(node.any()).lease_grant(grant)).await else { continue };
+        take_turn(&shared, [&node, &ports], client, lease.id, &mut writes).await;
+        answer(LeaseClient::new(node.any()).lease_revoke(LeaseId { id: lease.id })).await;
         sleep(shared.think_time).await;
     }
     Ok(ClientHistory::EtcdLocks(writes))
@@ -115,14 +117,14 @@ pub(super) async fn hold(
 
 async fn take_turn(
     shared: &Shared,
-    ports: &Ports,
+    [node, ports]: [&Ports; 2],
     client: u32,
     lease: u64,
     writes: &mut Vec<Guarded>,
 ) -> Option<()> {
     let request = LockRequest { name: format!("{}-lock", shared.name).into(), lease };
-    let key = answer(LockClient::new(ports.any()).lock(request)).await?.key;
-    let fence = ports.range(key.clone()).await??.create_revision;
+    let key = answer(LockClient::new(node.any()).lock(request)).await?.key;
+    let fence = node.range(key.clone()).await??.create_revision;
 
     for late in [false, false, true] {
         if late {
