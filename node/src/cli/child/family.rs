@@ -55,6 +55,11 @@ impl Family {
 
     /// Kills all members, and waits until they are gone.
     pub(super) fn kill(&mut self) {
+        // The search takes long among many processes. Stopped ones do no more work, and remain their children's parents.
+        if let Some(leader) = self.leader {
+            let _ = kill_process_group(leader, Signal::STOP);
+        }
+
         for _ in 0..KILL_ROUNDS {
             if !self.signal(Signal::KILL) {
                 return;

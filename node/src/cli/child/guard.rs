@@ -120,7 +120,8 @@ pub(in crate::cli) fn run() -> ExitCode {
     }
 
     if let Some((mut family, deadline)) = order {
-        let deadline = deadline.min(uptime().unwrap_or_default() + STOP_TIMEOUT);
+        // No renewal can come, so half of the time is kept in reserve.
+        let deadline = uptime().unwrap_or_default() + STOP_TIMEOUT.min(left(deadline) / 2);
         family.signal(Signal::TERM);
         while !left(deadline).is_zero() && family.is_alive() {
             thread::sleep(POLL_INTERVAL);

@@ -22,9 +22,9 @@ pub(in crate::cli) struct Lease {
 }
 
 impl Lease {
-    /// When the command must be killed, to be gone in time.
+    /// When the command must be killed, to be gone in time on a busy machine.
     fn kill_at(&self) -> Instant {
-        *self.until.borrow() - self.ttl / 20
+        *self.until.borrow() - self.ttl / 10
     }
 
     fn left(&self) -> Duration {
@@ -33,7 +33,7 @@ impl Lease {
 
     /// When the command is asked to stop.
     fn stop_at(&self) -> Instant {
-        self.kill_at() - STOP_TIMEOUT.min(self.ttl / 5)
+        self.kill_at() - STOP_TIMEOUT.min(self.ttl * 3 / 20)
     }
 
     fn is_held(&self) -> bool {
