@@ -80,9 +80,13 @@ pub(crate) fn emptied_fields(rule: &Profile, now: &RuleCounts, before: &RuleCoun
         // A field that has been this rare before comes and goes, as the old price does with a sale.
         let is_new_low = last.shares.0 > 0.0 && share <= f64::from(last.shares.0) / 2.0;
         let has_halved = last.filled >= MIN_ITEMS && share <= last_share / 2.0;
+        // As with rows, hardly three quarters of fewer values go by chance, if most items had one.
+        let is_nearly_empty =
+            is_collapse(last.filled, MIN_ITEMS) && last_share >= 0.75 && share <= last_share / 4.0;
         // A redesign may have begun during the last round, which then passed with some values missing.
         let has_emptied = (last.filled == before.items || last.shares.1 >= 1.0) && field.filled == 0;
-        if is_new_low && (has_halved || has_emptied) && now.items.min(before.items) >= MIN_EMPTIED {
+        let has_lost = has_halved || is_nearly_empty || has_emptied;
+        if is_new_low && has_lost && now.items.min(before.items) >= MIN_EMPTIED {
             causes.push(format!("{}, down from {} of {}", state(field, now), last.filled, before.items));
         }
     }
@@ -202,6 +206,27 @@ mod tests {
             ((100, 90), 0.1, (100, 10), false),
         ] {
             let last = counts(before.0, before.1, 0, least_share);
+            let causes = emptied_fields(&Profile::default(), &counts(now.0, now.1, 0, 0.0), &last);
+            assert_eq!(!causes.is_empty(), is_emptied, "{before:?} {now:?}");
+        }
+    }
+
+    #[test]
+    fn a_small_shop_must_keep_a_field_that_most_of_its_items_had() {
+        for (before, now, is_emptied) in [
+            // One price has always been on request.
+            ((10, 9), (10, 0), true),
+            ((8, 6), (8, 0), true),
+            // One product has a template of its own.
+            ((9, 9), (9, 1), true),
+            ((9, 9), (9, 3), false),
+            // A few products were on sale.
+            ((20, 9), (20, 0), false),
+            ((6, 5), (6, 0), false),
+        ] {
+            let mut last = counts(before.0, before.1, 0, 0.0);
+            let share = before.1 as f32 / before.0 as f32;
+            last.fields[0].shares = (share, share);
             let causes = emptied_fields(&Profile::default(), &counts(now.0, now.1, 0, 0.0), &last);
             assert_eq!(!causes.is_empty(), is_emptied, "{before:?} {now:?}");
         }
