@@ -10,7 +10,7 @@ import sys
 import tempfile
 import warnings
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import IO, Any, Unpack
@@ -21,7 +21,7 @@ from ._flags import flags, normalize
 from ._in_process import InProcess
 from ._options import CrawlOptions
 from ._owner import Owner
-from ._page import Callback, Page
+from ._page import Callback
 from ._process import Crawler, MemoryFile, binary
 from ._results import Change, Document, Item, Summary, read_lines
 from ._spider import INLINE_BYTES, Spider, Start, prepare
@@ -61,13 +61,11 @@ class Crawl:
         self._spider = spider
         self._options = options
         self._strict = strict
-        self._reports = True
         self._summary: Summary | None = None
         self._first = 0
         self.out = Path(options["out"])
         """The output directory."""
         self._owner = Owner(self.out)
-        self._on_page: Callable[[Page], None] = lambda _: None
 
     def __del__(self) -> None:
         if not self._has_started:
@@ -115,7 +113,7 @@ class Crawl:
             raise failure or DolomedesError("the crawl was stopped; run it again to resume")
         if failure is not None:
             raise DolomedesError(f"the crawl has got no page, or its login was refused: {self._summary}")
-        expects_items = self._reports and self._spider.rules is not None and not self._spider.callbacks.may_find_nothing()
+        expects_items = self._spider.rules is not None and not self._spider.callbacks.may_find_nothing()
         if expects_items and self._strict and self._summary.complete and tail.offset == 0:
             self._summary = Summary.of({**self._summary.record, "complete": False, "shortfalls": [NO_ITEMS]})
         if "keep" in self._options:
@@ -124,8 +122,7 @@ class Crawl:
             counts = self._summary.record
             verdict = "complete" if self._summary.complete else "incomplete"
             print(f"{counts['pages']} pages, {counts['failed']} failed, in {self.out}: {verdict}", file=sys.stderr)
-        if self._reports:
-            self._summary.report(self._strict)
+        self._summary.report(self._strict)
 
     def _input(self, stack: ExitStack) -> tuple[list[str], list[int]]:
         """The arguments for the rules and the start, and the descriptors of their files."""
@@ -154,11 +151,10 @@ class Crawl:
             command = shlex.join([sys.executable, "-P", "-c", code, "--pickled", snapshot.path, logs.settings])
             arguments.insert(0, f"--handler=default=exec {command}")
         elif self._spider.callbacks.by_name:
-            handler = stack.enter_context(closing(InProcess(self._spider.callbacks, self._on_page)))
+            handler = stack.enter_context(closing(InProcess(self._spider.callbacks)))
             descriptors.append(handler.descriptor)
             arguments.insert(0, f"--handler=default=exec {handler.command}")
-            # A call waits for the debugger, and for the body of the script's loop.
-            options = {"handler-workers": 1, "handler-timeout": "24h", **options}
+            options = {**handler.options, **options}
         crawler = Crawler([*flags(options), *arguments], descriptors)
         # After the loop, nothing would answer the calls that the crawler waits for.
         stack.callback(crawler.stop, at_once=handler is not None)
@@ -311,35 +307,3 @@ def crawl(
         raise ValueError("the options file sets `out`, from which the items are read; pass out=... too")
     normal["out"] = os.path.abspath(normal.get("out", "dolomedes-out"))
     return Crawl(spider, normal, strict, in_process)
-
-
-def stand_in(page: Page) -> dict[str, str]:
-    """The callback of a `scrape` that has none. Without an item, the crawler would warn."""
-    return {"url": page.url}
-
-
-def scrape(url: str, parse: Callback | None = None, **options: Unpack[CrawlOptions]) -> Document:
-    """Fetches one page after its redirects, and keeps no files. Its `content` is Markdown by default."""
-    for name in ("out", "data_dir", "max_depth", "every"):
-        if name in options:
-            raise TypeError(f"scrape takes no {name}; use crawl")
-    with tempfile.TemporaryDirectory(prefix="dolomedes-") as directory:
-        chosen: dict[str, Any] = {"content": "markdown", "metadata": True, "scope": "any", "no_sitemaps": True}
-        chosen |= {"keep_tracking": True, "max_attempts": 2, "quiet": True, **options}
-        if parse is None and options.keys().isdisjoint(["rules", "rules_text", "extract", "config", "handler"]):
-            parse = stand_in
-        chosen.setdefault("in_process", "handler_workers" not in options)
-        run = crawl(url, parse, out=f"{directory}/out", data_dir=f"{directory}/data", max_depth=0, **chosen)
-        run._reports = False
-        responses: list[Page] = []
-        run._on_page = responses.append
-        items = list(run)
-        pages = list(run.pages())
-    page = max(pages, key=lambda page: int(page.record["hops"]))
-    if page.error is not None:
-        raise DolomedesError(": ".join([page.url, page.error, *page.record["notes"]]))
-    run.summary.report(run._strict)
-    page.items.extend([] if parse is stand_in else items)
-    # It is no field, so that `dataclasses.asdict` still gives JSON values.
-    vars(page)["_page"] = responses[-1] if responses else None
-    return page

@@ -132,6 +132,30 @@ def encode(message: Mapping[str, Any], errors: str = "strict") -> bytes:
     return json.dumps({"dolomedes": PROTOCOL, **message}, ensure_ascii=False).encode(errors=errors) + b"\n"
 
 
+def read_page(pages: IO[bytes]) -> tuple[dict[str, Any], bytes] | None:
+    """The head and the body of the next page. None if the crawler has ended."""
+    line = pages.readline()
+    if not line.endswith(b"\n"):
+        return None
+    head = json.loads(line)
+    body = pages.read(head["length"])
+    return (head, body) if len(body) == head["length"] else None
+
+
+def page_of(head: dict[str, Any], body: bytes) -> Page:
+    return Page(
+        head["url"],
+        body,
+        text=head["text"] if head["is_text"] else "",
+        headers=head["headers"],
+        carried=unpack(head["carried"]),
+        method=head["method"],
+        status=head.get("status", 200),
+        error=head.get("error"),
+        repeats=head.get("repeat", 0),
+    )
+
+
 class Handler:
     """`review` is called after each callback with its name and page, and returns warnings."""
 
@@ -149,15 +173,11 @@ class Handler:
 
     def serve_one(self) -> bool:
         """Returns False when the crawler has ended."""
-        line = self.pages.readline()
-        if not line.endswith(b"\n"):
-            return False
-        head = json.loads(line)
-        body = self.pages.read(head["length"])
-        if len(body) < head["length"]:
+        message = read_page(self.pages)
+        if message is None:
             return False
         try:
-            reply = encode(self._answer(head, body))
+            reply = encode(self._answer(*message))
         except (Exception, SystemExit) as error:
             if type(error).__name__ == "BdbQuit":
                 raise
@@ -167,17 +187,7 @@ class Handler:
         return True
 
     def _answer(self, head: dict[str, Any], body: bytes) -> dict[str, Any]:
-        page = Page(
-            head["url"],
-            body,
-            text=head["text"] if head["is_text"] else "",
-            headers=head["headers"],
-            carried=unpack(head["carried"]),
-            method=head["method"],
-            status=head.get("status", 200),
-            error=head.get("error"),
-            repeats=head.get("repeat", 0),
-        )
+        page = page_of(head, body)
         name = self._callbacks.name_of(head["function"])
         wanted = self._keywords[name]
         keywords = {str(key): value for key, value in page.carried.items() if wanted is None or key in wanted}

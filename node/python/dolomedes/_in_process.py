@@ -4,29 +4,24 @@ import select
 import shlex
 import socket
 import sys
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from ._callbacks import Callbacks
 from ._handler import Handler
-from ._page import Page
 
 RELAY = "import signal, socket; socket.send_fds(socket.socket(fileno={}), [b'.'], [0, 1]); signal.pause()"
 
 
 class InProcess:
-    def __init__(self, callbacks: Callbacks, on_page: Callable[[Page], None]) -> None:
+    def __init__(self, callbacks: Callbacks) -> None:
         self._callbacks = callbacks
-        self._on_page = on_page
         self._own, self._shared = socket.socketpair(type=socket.SOCK_SEQPACKET)
         self._handler: Handler | None = None
         self._pipes = ExitStack()
         self.descriptor = self._shared.fileno()
         self.command = shlex.join([sys.executable, "-I", "-S", "-c", RELAY.format(self.descriptor)])
-
-    def _review(self, _: str, page: Page) -> list[str]:
-        self._on_page(page)
-        return []
+        # A call waits for the debugger, and for the body of the script's loop.
+        self.options = {"handler-workers": 1, "handler-timeout": "24h"}
 
     def serve(self, seconds: float) -> None:
         """Waits so long for a page, and runs its callback."""
@@ -40,7 +35,7 @@ class InProcess:
                 self._disconnect()
                 _, (pages, replies), _, _ = socket.recv_fds(self._own, 1, 2)
                 enter = self._pipes.enter_context
-                self._handler = Handler(self._callbacks, enter(open(pages, "rb")), enter(open(replies, "wb")), self._review)
+                self._handler = Handler(self._callbacks, enter(open(pages, "rb")), enter(open(replies, "wb")), lambda *_: [])
             elif ready and self._handler and not self._handler.serve_one():
                 self._disconnect()
         except BrokenPipeError:

@@ -89,7 +89,7 @@ class Document:
         """After `scrape`, the response as a callback gets it."""
         page: Page | None = vars(self).get("_page")
         if page is None:
-            raise DolomedesError("this record has no response; for selectors, use scrape without rules, config or `match`")
+            raise DolomedesError("this record has no response; for selectors, use scrape")
         return page
 
     def css(self, query: str) -> "SelectorList[Selector]":

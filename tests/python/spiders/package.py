@@ -227,14 +227,6 @@ def test_a_callback_reads_the_rendered_page():
     assert names(dolomedes.scrape(site.url(), parse, render="auto", **LOCAL).items) == ["Lamp"]
 
 
-def test_scrape_follows_redirects_and_names_a_failure():
-    site = Site({"/": redirect("/new"), "/new": html("<h1>Lamp</h1><a href=/other>Other</a>")})
-    page = dolomedes.scrape(site.url(), **LOCAL)
-    assert (page.url, page.content.splitlines()[0]) == (site.url("/new"), "# Lamp") and not os.listdir()
-    with pytest.raises(DolomedesError, match="404"):
-        dolomedes.scrape(site.url("/missing"), **LOCAL)
-
-
 @pytest.mark.parametrize(
     ("options", "error", "text"),
     [

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use dolomedes_document::outline;
 use dolomedes_fetch::{FetchFailure, Fetched};
 use dolomedes_items::{Comparison, Input, Output, Pending, RuleVersion, extract};
 use dolomedes_options::clock::rfc3339_ms;
@@ -196,7 +197,8 @@ impl SinglePage {
         let mut page = Self { status: response.status, _room: response.room.clone(), ..Self::stored(input) };
         if let Some(cut) = s3_judge::lost_end(response) {
             let (cause, remedy) = shortfall::describe(ErrorCode::Body(cut));
-            page.diagnostics.note(format!("the page is incomplete, because {cause}; {remedy}"));
+            let text = format!("the page is incomplete, because {cause}; {remedy}");
+            page.diagnostics.lose(shortfall::Kind::Page(ErrorCode::Body(cut)), text);
         }
 
         let Some(dom) = dom else { return page };
@@ -233,6 +235,15 @@ impl SinglePage {
         output.found.problems.retain(|(problem, _)| *problem != Problem::Partial);
         self.diagnostics.add_problems(&output.found.problems);
         output
+    }
+
+    /// Counts it as a loss if the page is empty until its scripts run.
+    pub fn report_shell(&mut self) {
+        let html = String::from_utf8_lossy(&self.input.body);
+        if self.render.is_none() && outline::scripts(&html).is_some() && outline::is_bare(&html) {
+            let cause = "it has scripts but almost no text; if it needs JavaScript, pass --render always";
+            self.diagnostics.lose(shortfall::Kind::Shells, cause);
+        }
     }
 
     /// Reads the title, and the links if they are wanted.

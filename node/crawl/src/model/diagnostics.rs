@@ -152,7 +152,7 @@ impl Diagnostics {
     }
 
     /// The first loss of each kind, and the omissions.
-    pub(crate) fn shortfalls(&self, url: &str, retryable: bool) -> Vec<Shortfall> {
+    pub fn shortfalls(&self, url: &str, retryable: bool) -> Vec<Shortfall> {
         // Whatever else goes wrong with a cut body follows from that.
         let is_cut = self.losses().any(|(kind, _)| matches!(kind, Kind::Page(ErrorCode::Body(_))));
 

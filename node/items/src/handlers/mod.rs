@@ -9,7 +9,7 @@ use dolomedes_rules::{Answer, Call, DEFAULT_HANDLER, RuleSet};
 use parking_lot::Mutex;
 use tokio::{runtime::Runtime, sync::Semaphore, time::timeout};
 
-pub use self::worker::{COMMAND, supervise};
+pub use self::worker::{COMMAND, describe, supervise};
 use self::worker::{Reply, Worker, WorkerError};
 use crate::Input;
 

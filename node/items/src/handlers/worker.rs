@@ -122,7 +122,7 @@ impl Drop for Worker {
 }
 
 /// The line that precedes a page's body.
-fn describe(function: &str, page: &Input) -> String {
+pub fn describe(function: &str, page: &Input) -> String {
     let mut headers = Vec::new();
     for (name, value) in &page.headers {
         headers.push((name.as_str(), String::from_utf8_lossy(value.as_bytes())));

@@ -1,6 +1,7 @@
 //! `dolomedes scrape`: the content, links, items or a table of single pages.
 
 mod output;
+mod parent;
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,21 +11,21 @@ use dolomedes_crawl::{
     crawl::{Scraper, SinglePage, failure_kind},
     seeds::{SeedLine, SeedReader},
 };
-use dolomedes_document::{outline, url::AsWritten as _};
+use dolomedes_document::url::AsWritten as _;
 use dolomedes_fetch::FailureKind;
 use dolomedes_items::RuleVersion;
 use dolomedes_options::{CrawlOptions, redact};
 use dolomedes_rules::Request;
+use tokio::time::Instant;
 use url::Url;
 
 use self::output::{Output, PageFormat};
 use super::{ATTEMPTS_HELP, Flags, counted};
-use crate::cli::strictness::Strictness;
-use crate::cli::{Exit, Usage, table::unless_closed};
+use crate::cli::{Exit, Usage, handlers::HandlerArgs, strictness::Strictness, table::unless_closed};
 
 pub(in crate::cli) const FLAGS: Flags = Flags {
     command: "scrape",
-    groups: "",
+    groups: "Handlers",
     also: "out extract rules rules-text arg user-agent delay ignore-robots purpose max-crawl-delay max-attempts retry-delay",
     except: "hosts",
     common: "out extract rules render",
@@ -39,6 +40,7 @@ pub(in crate::cli) const FLAGS: Flags = Flags {
         ),
     ],
 };
+const INTERNAL: &str = "extraction failed with an internal error; please report this page";
 const MAX_URLS: usize = 10_000;
 /// The longest wait for a host, as after a `Retry-After`.
 const MAX_WAIT: Duration = Duration::from_secs(120);
@@ -57,6 +59,11 @@ pub(in crate::cli) struct ScrapeArgs {
     /// Treat the pages as requested for this rule
     #[arg(long, value_name = "NAME")]
     rule: Option<String>,
+    /// Read URLs from standard input, and answer in the protocol of the Python package
+    #[arg(long, hide = true)]
+    parent: bool,
+    #[command(flatten)]
+    handlers: HandlerArgs,
     #[command(flatten)]
     strictness: Strictness,
     #[command(flatten)]
@@ -64,13 +71,16 @@ pub(in crate::cli) struct ScrapeArgs {
 }
 
 pub(in crate::cli) fn run(mut args: ScrapeArgs) -> anyhow::Result<Exit> {
+    args.handlers.install().map_err(Usage)?;
+    if args.parent {
+        return parent::run(args.options);
+    }
+
     args.options = FLAGS.accept(args.options)?;
     let mut options = CrawlOptions { out: None, ..args.options.clone() };
     options.job.max_attempts.get_or_insert(3);
     add_seed_file(&mut options).map_err(Usage)?;
-    let mut config = resolve::resolve(options).map_err(Usage)?;
-    crate::cli::proxy_variables::follow(&mut config.network).map_err(Usage)?;
-    let rules = config.extract.rules.clone().map(RuleVersion::parse).transpose()?.map(Arc::new);
+    let (config, rules) = configure(options)?;
     if let Some(name) = &args.rule
         && rules.iter().flat_map(|it| it.rules.names()).all(|known| known != name)
     {
@@ -82,6 +92,22 @@ pub(in crate::cli) fn run(mut args: ScrapeArgs) -> anyhow::Result<Exit> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     unless_closed(runtime.block_on(Box::pin(scrape_all(&args, &config, output))).map(|ended| exit = ended))?;
     Ok(exit)
+}
+
+fn configure(options: CrawlOptions) -> anyhow::Result<(CrawlConfig, Option<Arc<RuleVersion>>)> {
+    let mut config = resolve::resolve(options).map_err(Usage)?;
+    crate::cli::proxy_variables::follow(&mut config.network).map_err(Usage)?;
+    let rules = config.extract.rules.clone().map(RuleVersion::parse).transpose()?.map(Arc::new);
+    Ok((config, rules))
+}
+
+/// Fails before any request if a handler or the browser is missing.
+async fn start(config: &CrawlConfig) -> Result<Scraper, Usage> {
+    config.extract.check_handlers().await.map_err(Usage)?;
+    if config.render.is_enabled {
+        config.render.pool.check().await.map_err(Usage)?;
+    }
+    Scraper::for_seeds(config, |text| eprintln!("{text}")).map_err(Usage)
 }
 
 fn add_seed_file(options: &mut CrawlOptions) -> anyhow::Result<()> {
@@ -99,11 +125,7 @@ fn add_seed_file(options: &mut CrawlOptions) -> anyhow::Result<()> {
 }
 
 async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output) -> anyhow::Result<Exit> {
-    config.extract.check_handlers().await.map_err(Usage)?;
-    if config.render.is_enabled {
-        config.render.pool.check().await.map_err(Usage)?;
-    }
-    let scraper = Scraper::for_seeds(config, |text| eprintln!("{text}")).map_err(Usage)?;
+    let scraper = start(config).await?;
     let request = Request { rules: Vec::from_iter(args.rule.clone()), ..Request::default() };
     let total = config.job.seeds.len();
     let mut failed = 0;
@@ -113,12 +135,13 @@ async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output)
         if total > 1 && !config.output.quiet {
             eprintln!("{} of {total}: {shown}", done + 1);
         }
-        let page =
-            match fetch(&scraper, config, &Url::parse_as_written(seed)?, &request, output.rules()).await {
-                Ok(page) => output.add(page).await?.with_context(|| shown.clone()),
-                Err(error) => Err(error),
-            };
-        let page = match page {
+        let url = Url::parse_as_written(seed)?;
+        let attempt = |deadline| scraper.fetch(url.clone(), request.clone(), output.rules(), deadline);
+        let page = match fetch(config, &url, attempt).await {
+            Ok(page) => output.add(page).await?.with_context(|| shown.clone()),
+            Err(error) => Err(error),
+        };
+        let mut page = match page {
             Ok(page) => page,
             Err(error) => {
                 eprintln!("dolomedes: {}", crate::cli::describe(&error));
@@ -127,17 +150,11 @@ async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output)
             }
         };
 
+        page.report_shell();
         for text in page.diagnostics.texts() {
             eprintln!("warning: {shown}: {text}");
         }
-        let html = String::from_utf8_lossy(&page.input.body);
-        let is_shell = page.render.is_none() && outline::scripts(&html).is_some() && outline::is_bare(&html);
-        if is_shell {
-            eprintln!(
-                "warning: {shown} has scripts but almost no text; if it needs JavaScript, pass --render always"
-            );
-        }
-        is_complete &= !is_shell && !page.input.truncated && !page.diagnostics.has_loss();
+        is_complete &= !page.input.truncated && !page.diagnostics.has_loss();
     }
 
     // A failure must not replace the last good file with an empty one.
@@ -150,20 +167,17 @@ async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output)
     Ok(if failed > 0 { Exit::Failed } else { args.strictness.exit(is_complete) })
 }
 
-/// Fetches a page, and tries again after an error that may pass.
-async fn fetch(
-    scraper: &Scraper,
+/// Makes an attempt with its deadline, and another after an error that may pass.
+async fn fetch<F: Future<Output = anyhow::Result<SinglePage>>>(
     config: &CrawlConfig,
     url: &Url,
-    request: &Request,
-    rules: Option<&Arc<RuleVersion>>,
+    attempt: impl Fn(Instant) -> F,
 ) -> anyhow::Result<SinglePage> {
     let mut delay = Duration::from_millis(config.run.retry_delay_ms).min(MAX_WAIT);
     let mut attempts = 0;
     loop {
-        let deadline =
-            tokio::time::Instant::now() + MAX_WAIT + Duration::from_millis(config.run.delay_ms) * 2;
-        let (error, may_pass) = match scraper.fetch(url.clone(), request.clone(), rules, deadline).await {
+        let deadline = Instant::now() + MAX_WAIT + Duration::from_millis(config.run.delay_ms) * 2;
+        let (error, may_pass) = match attempt(deadline).await {
             Ok(page) if page.status.is_success() => {
                 if page.input.url.path().trim_end_matches('/') != url.path().trim_end_matches('/') {
                     super::check_landing(&page.input.url)?;

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use clap::ValueEnum;
 use dolomedes_crawl::crawl::SinglePage;
 use dolomedes_items::{RuleVersion, on_pool};
@@ -17,14 +17,12 @@ use dolomedes_rules::{Content, ContentFormat, Extract, tables};
 use dolomedes_sink::sink::{Export, Format, Rows};
 use serde_json::{Value, json};
 
-use super::ScrapeArgs;
+use super::{INTERNAL, ScrapeArgs};
 use crate::cli::{
     Usage,
     presets::counted,
     table::{self, check_not_input, replace},
 };
-
-const INTERNAL: &str = "extraction failed with an internal error; please report this page";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum PageFormat {
@@ -116,22 +114,15 @@ impl Output {
         match self.wanted {
             Wanted::Pages(format) => return self.add_page(page, format).await,
             Wanted::Items(ref rules) => {
-                let output = page.items(rules, &mut self.keys).await;
+                let output = match items_of(&mut page, rules, &mut self.keys).await {
+                    Ok(output) => output,
+                    Err(error) => return Ok(Err(error)),
+                };
                 self.text.write_all(&output.lines)?;
                 if let Some(extract) = only_extract(rules).filter(|_| self.has_many_pages)
                     && output.found.extraction.counts.iter().all(|(_, counts)| counts.items == 0)
                 {
                     page.diagnostics.note(format!("the page has no {} of its own", extract.noun()));
-                }
-                if let count @ 1.. = output.found.requests.len() + output.found.extraction.follow.len() {
-                    page.diagnostics.note(format!(
-                        "the rules lead to {}, which only `crawl` fetches",
-                        counted(count, "further page")
-                    ));
-                }
-                if rules.rules.downloads().next().is_some() {
-                    page.diagnostics
-                        .note("only `crawl` fetches files, so fields with `download` keep their URLs");
                 }
             }
             Wanted::Table(number) => {
@@ -268,6 +259,29 @@ impl Output {
         }
         Ok(cut == 0)
     }
+}
+
+/// Applies the rules, and notes what only a crawl would do with them.
+pub(super) async fn items_of(
+    page: &mut SinglePage,
+    rules: &Arc<RuleVersion>,
+    keys: &mut HashSet<u128>,
+) -> anyhow::Result<dolomedes_items::Output> {
+    let output = page.items(rules, keys).await;
+    if let Some(failure) = output.call_failure {
+        bail!("{}", failure.traceback.unwrap_or(failure.cause).trim_end());
+    }
+
+    if let count @ 1.. = output.found.requests.len() + output.found.extraction.follow.len() {
+        page.diagnostics.note(format!(
+            "the rules lead to {}, which only `crawl` fetches",
+            counted(count, "further page")
+        ));
+    }
+    if rules.rules.downloads().next().is_some() {
+        page.diagnostics.note("only `crawl` fetches files, so fields with `download` keep their URLs");
+    }
+    Ok(output)
 }
 
 /// The kind of the only rule, as with `--extract`.
