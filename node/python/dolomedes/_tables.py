@@ -13,6 +13,8 @@ from ._results import Item
 
 # The parsed lines of items.
 Lines = Iterable[Mapping[str, Any]]
+# So few lines are freed while they are in the processor's cache, and before the garbage collector gets to them.
+BATCH_ITEMS = 100
 # The names of a declared type in Arrow and in pandas.
 NAMES = {
     int: ("int64", "int64"),
@@ -42,12 +44,17 @@ def convert(value: Any, kind: Any) -> Any:
 
 
 def columns(items: Lines, fields: Mapping[str, Any]) -> dict[str, list[Any]]:
-    rows, urls = [], []
-    for item in items:
-        rows.append(item["data"])
-        urls.append(item["url"])
-    names = dict.fromkeys(itertools.chain(fields, itertools.chain.from_iterable(rows)))
-    table: dict[str, list[Any]] = {name: [row.get(name) for row in rows] for name in names}
+    table: dict[str, list[Any]] = {name: [] for name in fields}
+    urls: list[str] = []
+    remaining = iter(items)
+    while batch := list(itertools.islice(remaining, BATCH_ITEMS)):
+        rows = [item["data"] for item in batch]
+        for name in dict.fromkeys(itertools.chain.from_iterable(rows)):
+            if name not in table:
+                table[name] = [None] * len(urls)
+        for name, values in table.items():
+            values += [row.get(name) for row in rows]
+        urls += [item["url"] for item in batch]
 
     for name, kind in fields.items():
         try:

@@ -32,6 +32,11 @@ enum Benchmark {
         #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         hosts: u32,
     },
+    /// Very many hosts of one page each, with default settings
+    Hosts {
+        #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+        hosts: u32,
+    },
     /// A large crawl beside one of 100,000 pages, both on 200 hosts without delay
     Large {
         /// Pages of the large crawl
@@ -97,6 +102,7 @@ async fn main() -> Result<()> {
                 "share_of_allowed_rate": rounded(politeness.max(cpu) / broad.seconds),
             })
         }
+        Benchmark::Hosts { hosts } => crawl(Web { hosts, pages_per_host: 1 }, &[]).await?.json(),
         Benchmark::Large { pages, by_hosts } => {
             let hosts = if by_hosts { pages.div_ceil(BASELINE_PAGES / FAST_HOSTS) } else { FAST_HOSTS };
             let (baseline, large) =

@@ -18,7 +18,7 @@ import pytest
 from dolomedes import DolomedesError, IncompleteError, IncompleteWarning, Request
 
 from api.harness import serve
-from kit import Child, Gate, Process, Response, Site, contains, html, links, output_of, redirect, wait_for
+from kit import Child, Gate, Process, Response, Site, contains, html, links, output_of, wait_for
 from kit.process_tree import all_processes
 
 ROOT = Path(__file__).parents[3]
@@ -285,3 +285,10 @@ def test_a_page_that_is_read_twice_and_a_rounded_id_or_time_get_warnings(capsys)
 
     dolomedes.crawl(shop(1).url(), parse, sink="parquet", **LOCAL).wait()
     contains(capsys.readouterr().err, "its items come twice", f"rounds the integer {2**60 + 1}", "cuts the time 2026-01-02T03:04:05.678901")
+
+
+def test_a_table_has_the_fields_that_only_some_items_have():
+    rows = [{"number": number} | ({f"only{number}": "x"} if number % 333 == 0 else {}) for number in range(1_000)]
+    items = [dolomedes.Item(f"/{row['number']}", row, "a", "", [], None, {}) for row in rows]
+    table = dolomedes.to_arrow(items).to_pylist()
+    assert [{name: value for name, value in row.items() if value is not None} for row in table] == [it.data | {"_url": it.url} for it in items]
