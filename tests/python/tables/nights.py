@@ -18,16 +18,17 @@ SEEDS = int(os.environ.get("NIGHTS_SEEDS", 1))
 NIGHTS = 30
 # A larger shop has a listing, which keeps a night short.
 MAX_PAGES = 14
+PRICES = range(50, 3000)
 
 
 def ordinary(shop, chance):
     skus = list(shop.prices)
     for sku in chance.sample(skus, chance.randrange(len(skus) // 3 + 1)):
-        shop.prices[sku] = chance.randrange(50, 3000)
+        shop.prices[sku] = chance.choice(PRICES)
     for sku in chance.sample(skus, chance.randrange(len(skus) // 20 + 2) * (len(skus) > 3)):
         del shop.prices[sku]
     for _ in range(chance.randrange(len(skus) // 20 + 2)):
-        shop.prices[f"N{chance.getrandbits(40)}"] = chance.randrange(50, 3000)
+        shop.prices[f"N{chance.getrandbits(40)}"] = chance.choice(PRICES)
     if chance.random() < 0.05:
         shop.prices = {sku: price // 2 + 20 for sku, price in shop.prices.items()}
 
@@ -80,6 +81,9 @@ def test_each_table_is_one_that_its_shop_has_had(place, seed):
     chance = random.Random(seed)
     counts = [3, 500, *(round(3 * (500 / 3) ** chance.random()) for _ in range(18))]
     market = Market(*(Shop(f"s{at}", count, count <= MAX_PAGES, chance.random() < 0.5) for at, count in enumerate(counts)))
+    # If the first prices were all low, ordinary changes could raise those of a small shop as much as a misread separator does.
+    for shop in market.shops.values():
+        shop.prices = {sku: chance.choice(PRICES) for sku in shop.prices}
     flags = chance.choice([[], ["--only-changes"], ["--only-changes", "--keep", 2]])
     user = OnLaptop(market, *flags) if place == "laptop" else InCluster(market, *flags, "--shards", 1 + seed % 2, nodes=3)
     user.night()
