@@ -24,7 +24,7 @@ from ._spider import prepare
 
 MAX_IDLE_PROCESSES = 8
 POLL_SECONDS = 0.005
-OF_CRAWLS = ("out", "data_dir", "max_depth", "every", "seeds", "sink", "save", "warc")
+OF_CRAWLS = ("out", "data_dir", "max_depth", "every", "seeds", "sink", "save", "warc", "screenshot", "notify")
 # Such options name files, which may change before the next call.
 FILE_KINDS = ("FILE", "PATH", "PEM", "YAML", "[NAME=]COMMAND")
 

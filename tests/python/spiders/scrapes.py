@@ -10,7 +10,7 @@ import dolomedes
 import pytest
 from dolomedes import DolomedesError, IncompleteError, _scrape
 
-from kit import Response, Site, cleanup, descendants, html, redirect, temporary_directory
+from kit import Child, Response, Site, binary, cleanup, descendants, html, output_of, redirect, temporary_directory
 
 LOCAL = {"delay": 0, "retry_delay": "10ms", "allow_net": ["127.0.0.0/8"]}
 pytestmark = pytest.mark.filterwarnings("error::dolomedes.IncompleteWarning")
@@ -140,3 +140,12 @@ def test_a_page_in_another_charset_has_selectors_beside_its_rules():
     site = Site({"/": Response("<h1>Café</h1>".encode("cp1252"), "text/html; charset=windows-1252")})
     page = dolomedes.scrape(site.url(), rules_text="rules: [{name: a, fields: {name: {css: h1}}}]", **LOCAL)
     assert page.items[0].data["name"] == page.css("h1::text").get() == "Café"
+
+
+def test_a_shell_whose_data_gives_the_item_is_complete():
+    site = Site({"/": html('<div id=app data-name=Lamp></div><script src="/app.js"></script>')})
+    rules = "rules: [{name: a, fields: {name: {xpath: '//div/@data-name'}}}]"
+    assert dolomedes.scrape(site.url(), rules_text=rules, strict=True, **LOCAL).items[0].data == {"name": "Lamp"}
+    command = ["scrape", site.url(), "--allow-net", "127.0.0.0/8", "--delay", 0, "--strict"]
+    assert "Lamp" in output_of(*command, "--rules-text", rules)
+    assert "needs JavaScript" in Child(binary(), *command).finish(3).stderr

@@ -141,7 +141,7 @@ async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output)
             Ok(page) => output.add(page).await?.with_context(|| shown.clone()),
             Err(error) => Err(error),
         };
-        let mut page = match page {
+        let page = match page {
             Ok(page) => page,
             Err(error) => {
                 eprintln!("dolomedes: {}", crate::cli::describe(&error));
@@ -150,7 +150,6 @@ async fn scrape_all(args: &ScrapeArgs, config: &CrawlConfig, mut output: Output)
             }
         };
 
-        page.report_shell();
         for text in page.diagnostics.texts() {
             eprintln!("warning: {shown}: {text}");
         }

@@ -112,7 +112,10 @@ impl Output {
     /// The outer error is one of the output, and the inner one belongs to this page.
     pub(super) async fn add(&mut self, mut page: SinglePage) -> anyhow::Result<anyhow::Result<SinglePage>> {
         match self.wanted {
-            Wanted::Pages(format) => return self.add_page(page, format).await,
+            Wanted::Pages(format) => {
+                page.report_shell();
+                return self.add_page(page, format).await;
+            }
             Wanted::Items(ref rules) => {
                 let output = match items_of(&mut page, rules, &mut self.keys).await {
                     Ok(output) => output,
@@ -126,6 +129,7 @@ impl Output {
                 }
             }
             Wanted::Table(number) => {
+                page.report_shell();
                 let input = page.input.clone();
                 let table =
                     match on_pool(move || tables::nth(&input.page(), number)).await.context(INTERNAL)? {
@@ -272,6 +276,9 @@ pub(super) async fn items_of(
         bail!("{}", failure.traceback.unwrap_or(failure.cause).trim_end());
     }
 
+    if output.lines.is_empty() {
+        page.report_shell();
+    }
     if let count @ 1.. = output.found.requests.len() + output.found.extraction.follow.len() {
         page.diagnostics.note(format!(
             "the rules lead to {}, which only `crawl` fetches",

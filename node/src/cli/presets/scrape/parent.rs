@@ -71,8 +71,7 @@ async fn answer(
         items = serde_json::Deserializer::from_slice(&output.lines)
             .into_iter()
             .collect::<Result<Vec<Value>, _>>()?;
-    }
-    if items.is_empty() {
+    } else {
         page.report_shell();
     }
 
