@@ -171,7 +171,7 @@ impl<'a> Auditor<'a> {
                 ));
                 // Sites that are too small for a verdict of their own have then failed with the others.
                 let had = of_rule().map(|counts| counts.rows).sum();
-                let has_emptied = tally.items == 0 && checks::has_lost_rows(rule, &tally, had, true);
+                let has_emptied = tally.items == 0 && checks::has_lost_rows(rule, &tally, had, 0, true);
                 if has_emptied || rule.bounds.min_items.is_some_and(|min| tally.present() < min) {
                     self.short_rules.insert(&rule.name);
                 }
@@ -315,6 +315,12 @@ impl<'a> Auditor<'a> {
         let all_before: u64 = had.iter().map(|(_, rows)| rows).sum();
         let all_now: u64 = site.tallies.iter().map(|tally| tally.present() + tally.kept).sum();
 
+        // A table that has lacked pages may only seem too small for a verdict. A hold must outlast that evidence.
+        let unseen = match self.pass.publication.sites.get(&*site.name) {
+            Some(last) if last.hold.is_some() && !last.is_accepted() => MIN_EMPTIED,
+            last => last.map_or(0, |last| last.failed_pages),
+        };
+
         let mut findings = Findings::new();
         for (name, had) in had {
             let absent = Tally::named(name);
@@ -326,7 +332,13 @@ impl<'a> Auditor<'a> {
             }
             let is_short = self.short_rules.contains(name.as_str()) && tally.present() + tally.kept < had;
             if is_short
-                || checks::has_lost_rows(rule.unwrap_or(&Profile::default()), tally, had, site.is_whole())
+                || checks::has_lost_rows(
+                    rule.unwrap_or(&Profile::default()),
+                    tally,
+                    had,
+                    unseen,
+                    site.is_whole(),
+                )
             {
                 findings.push(lost_rows(tally, had));
             }

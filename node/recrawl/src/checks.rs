@@ -25,7 +25,8 @@ pub(crate) fn is_collapse(missing: u64, had: u64) -> bool {
 }
 
 /// Whether a rule has lost too many of the `had` rows. `is_whole`: every page was read, so that a row which was not found is lost.
-pub(crate) fn has_lost_rows(rule: &Profile, now: &Tally, had: u64, is_whole: bool) -> bool {
+/// `unseen`: the further rows that the site may have had.
+pub(crate) fn has_lost_rows(rule: &Profile, now: &Tally, had: u64, unseen: u64, is_whole: bool) -> bool {
     // New rows may have taken the place of others, as after a change of the key.
     let fewer = had.saturating_sub(now.present() + now.kept);
     let lost = if is_whole { fewer } else { fewer.min(now.vanished.0) };
@@ -35,7 +36,8 @@ pub(crate) fn has_lost_rows(rule: &Profile, now: &Tally, had: u64, is_whole: boo
     let has_emptied_pages = !has_listing && now.items + now.left_out == 0;
     // Of fewer rows, more than half may go by chance, but hardly three quarters.
     let is_nearly_all = is_collapse(lost, MIN_ITEMS) && 4 * lost >= 3 * had;
-    is_collapse(lost, had) && (had >= MIN_ITEMS || is_nearly_all || has_emptied_pages && had >= MIN_EMPTIED)
+    let has_emptied = has_emptied_pages && had.saturating_add(unseen) >= MIN_EMPTIED;
+    is_collapse(lost, had) && (had >= MIN_ITEMS || is_nearly_all || has_emptied)
 }
 
 /// Whether the prices have fallen as they do in a sale.
@@ -182,7 +184,7 @@ mod tests {
             (now.pages, now.items, now.keys, now.vanished.0) = (1, present, present, vanished);
             now.unlisted = vanished;
             let rule = Profile { has_each, ..Profile::default() };
-            assert_eq!(has_lost_rows(&rule, &now, had, is_whole), is_lost, "{had} {present} {vanished}");
+            assert_eq!(has_lost_rows(&rule, &now, had, 0, is_whole), is_lost, "{had} {present} {vanished}");
         }
     }
 
@@ -190,7 +192,7 @@ mod tests {
     fn another_page_does_not_vouch_for_the_rows_of_missing_pages() {
         let mut now = Tally::default();
         (now.pages, now.vanished.0) = (1, 3);
-        assert!(has_lost_rows(&Profile { has_each: true, ..Profile::default() }, &now, 3, true));
+        assert!(has_lost_rows(&Profile { has_each: true, ..Profile::default() }, &now, 3, 0, true));
     }
 
     #[test]

@@ -320,3 +320,20 @@ def test_a_budget_is_no_failure_until_the_site_outgrows_it(kind):
     shop.prices |= {f"N{number}": 100 for number in range(20)}
     user.night(code=3)
     contains(json.dumps(user.verdict), "budget_outgrown")
+
+
+@pytest.mark.parametrize(("count", "unread"), [(3, ["S2"]), (4, ["S1", "S2", "S3"]), (12, [f"S{number}" for number in range(2, 12)])])
+def test_a_shop_that_was_read_in_part_is_not_too_small_to_be_held(count, unread):
+    oak = Shop("oak", count)
+    user = OnLaptop(Market(oak, Shop("elm", 12)))
+    oak.failing = lambda path: Response(status=500) if path[3:] in unread else None
+    user.night(code=3)
+    known = user.tables()["oak"]
+    equal(len(known), count - len(unread))
+
+    oak.repair()
+    oak.left = 0
+    for _ in range(2):
+        equal((user.night(code=3), user.tables()["oak"]), ({"oak": "held"}, known))
+    oak.repair()
+    equal((user.night(), user.tables()), ({}, user.truth()))
