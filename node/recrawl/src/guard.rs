@@ -3,6 +3,7 @@
 
 use crate::{
     census::{NEW_PAGE_VISITS, Obstacle, State},
+    checks::{MIN_EMPTIED, is_collapse},
     item::{Fate, Hold, Item, UNTOUCHED},
     pass::Pass,
     reach::Root,
@@ -15,6 +16,7 @@ const LINKED_ROUNDS: u32 = 3;
 pub(crate) fn of_missing<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Fate<'c> {
     let guards = [
         if_page_is_blank,
+        if_page_is_blank_in_outage,
         if_page_is_disallowed,
         if_page_is_excluded,
         if_page_is_diverted,
@@ -34,6 +36,18 @@ fn if_page_is_blank<'c>(_: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
         return None;
     }
     (item.page()?.is_blank && !item.rule?.key.is_empty()).then_some(Fate::Held(Hold::Blank))
+}
+
+/// The item's own page lacks it while most pages of its site fail. Then a notice may have replaced the links to it, too.
+fn if_page_is_blank_in_outage<'c>(pass: &Pass<'_>, item: &Item<'c, '_>) -> Option<Fate<'c>> {
+    let page = item.page()?;
+    if item.site.is_accepted || item.is_entry || page.state != State::Read || page.has_items {
+        return None;
+    }
+
+    let (failed, url) = &item.site.failed;
+    let rows = pass.publication.sites.get(&*item.site.name)?.rows;
+    (*failed >= MIN_EMPTIED && is_collapse(*failed, rows)).then_some(Fate::Held(Hold::Unconfirmed(url)))
 }
 
 /// robots.txt has begun to disallow the item's page.

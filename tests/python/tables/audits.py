@@ -337,3 +337,19 @@ def test_a_shop_that_was_read_in_part_is_not_too_small_to_be_held(count, unread)
         equal((user.night(code=3), user.tables()["oak"]), ({"oak": "held"}, known))
     oak.repair()
     equal((user.night(), user.tables()), ({}, user.truth()))
+
+
+@pytest.mark.parametrize(("blank", "status"), [(["S0"], 500), (["S0", "S5", "S9"], 503), (["S3"], 403)])
+def test_a_notice_on_some_pages_deletes_nothing_while_the_others_fail(blank, status):
+    oak = Shop("oak", 17)
+    user = OnLaptop(Market(oak), "--only-changes")
+    user.night()
+
+    oak.failing = lambda path: html("<h1>Back soon</h1>") if path == "/" or path[3:] in blank else Response(status=status)
+    user.night(code=3)
+    equal(user.tables(), user.truth())
+
+    # After the outage, the same answer does delete a product that has lost its link.
+    del oak.prices[blank[0]]
+    oak.failing = lambda path: html("<h1>No longer sold</h1>") if path[3:] == blank[0] else None
+    equal((user.night(), user.tables()), ({}, user.truth()))
