@@ -24,7 +24,12 @@ from ._spider import prepare
 
 MAX_IDLE_PROCESSES = 8
 POLL_SECONDS = 0.005
-OF_CRAWLS = ("out", "data_dir", "max_depth", "every", "seeds", "sink", "save", "warc", "screenshot", "notify")
+# A user who passes one of these expects an effect, which only a crawl has.
+OF_CRAWLS = (
+    *("out", "data_dir", "every", "seeds", "sink", "save", "warc", "screenshot", "notify", "http_listen"),
+    *("max_depth", "scope", "include", "exclude", "below_path", "ignore_query", "sort_query", "assets", "retry_status", "politeness_by"),
+    *("apply", "dry_run", "reextract"),
+)
 # Such options name files, which may change before the next call.
 FILE_KINDS = ("FILE", "PATH", "PEM", "YAML", "[NAME=]COMMAND")
 

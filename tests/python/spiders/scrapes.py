@@ -149,3 +149,11 @@ def test_a_shell_whose_data_gives_the_item_is_complete():
     command = ["scrape", site.url(), "--allow-net", "127.0.0.0/8", "--delay", 0, "--strict"]
     assert "Lamp" in output_of(*command, "--rules-text", rules)
     assert "needs JavaScript" in Child(binary(), *command).finish(3).stderr
+
+
+@pytest.mark.parametrize("option", [{"scope": "host"}, {"exclude": "/0"}, {"dry_run": True}])
+def test_an_option_that_it_would_not_obey_is_refused(option):
+    site = lamps(1)
+    with pytest.raises(TypeError, match="use crawl"):
+        heading(site.url("/0"), **option)
+    assert not site.log
