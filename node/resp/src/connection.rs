@@ -195,8 +195,10 @@ impl<R: AsyncRead + Unpin> Connection<'_, R> {
                     self.run_gathered().await?;
                     return self.read_blocking(request, max_wait).await.map(|()| None);
                 }
-                Ok(Ok(request)) => {
-                    self.gathered.push(request);
+                Ok(Ok(mut request)) => {
+                    if !self.gathered.last_mut().is_some_and(|last| last.absorb(&mut request)) {
+                        self.gathered.push(request);
+                    }
                     return Ok(None);
                 }
             },

@@ -147,8 +147,13 @@ fn next(input: &Bytes) -> Result<Next, End> {
         Err(ParseError::Incomplete) => return Ok(Next::Needs(announced(input).max(input.len() + 1))),
         Ok(_) | Err(_) => return Err(End::Malformed),
     };
-    let words = frames.into_iter().map(|frame| frame.into_bulk_string().map_err(|_| End::Malformed));
-    Ok(Next::Request(words.collect::<Result<_, _>>()?, rest))
+
+    // `collect` would shrink the frames' allocation, which is slower than a new one.
+    let mut words = Vec::with_capacity(frames.len());
+    for frame in frames {
+        words.push(frame.into_bulk_string().map_err(|_| End::Malformed)?);
+    }
+    Ok(Next::Request(words, rest))
 }
 
 /// A request as a person or a health check types it. Quotes are refused rather than stored.

@@ -1,6 +1,7 @@
 //! Encodes replies, and sends them while further requests are read. Many clients send a whole pipeline before they read.
 
-use std::{fmt::Write as _, sync::Arc};
+use core::fmt::NumBuffer;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use resp_rs::resp3::{Frame, frame_to_bytes};
@@ -55,12 +56,27 @@ impl Replies {
 
     /// Starts a list whose items follow one by one, because frames take several times the memory of their bytes.
     pub(crate) fn start_list(&mut self, length: usize) {
-        let _ = write!(self.buffer, "*{length}\r\n");
+        self.header(b'*', length);
     }
 
     /// The same for a map of RESP3.
     pub(crate) fn start_map(&mut self, length: usize) {
-        let _ = write!(self.buffer, "%{length}\r\n");
+        self.header(b'%', length);
+    }
+
+    /// Joins `parts` to one string. A frame for each id and value would take three allocations.
+    pub(crate) fn text(&mut self, parts: &[impl AsRef<[u8]>]) {
+        self.header(b'$', parts.iter().map(|part| part.as_ref().len()).sum());
+        for part in parts {
+            self.buffer.extend_from_slice(part.as_ref());
+        }
+        self.buffer.extend_from_slice(b"\r\n");
+    }
+
+    fn header(&mut self, kind: u8, length: usize) {
+        self.buffer.extend_from_slice(&[kind]);
+        self.buffer.extend_from_slice(length.format_into(&mut NumBuffer::new()).as_bytes());
+        self.buffer.extend_from_slice(b"\r\n");
     }
 
     pub(crate) fn no_text(&self) -> Frame {

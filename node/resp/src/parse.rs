@@ -1,6 +1,6 @@
 //! Turns the commands on keys and streams into operations. Pure.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use bytes::Bytes;
 use dolomedes_raft::command::streams::{
@@ -15,11 +15,35 @@ const MAX_KEYS: usize = 10_000;
 /// What an approximate trim removes at most, unless it has a `LIMIT`.
 const TRIM_LIMIT: u64 = 10_000;
 const MAX_PATTERN_BYTES: usize = 1_024;
+/// The limits of [`Request::absorb`], which keep an operation far below the size of a command.
+const MERGED_ENTRIES: usize = 128;
+const MERGED_ENTRY_BYTES: usize = 4 << 10;
 
 /// A command as operations, which are atomic together.
 pub(crate) struct Request {
     pub ops: Vec<Op>,
     pub shape: Shape,
+}
+
+impl Request {
+    /// Takes over the entry of `next`, if both only add to the same stream. A pipeline then costs every replica one operation.
+    pub(crate) fn absorb(&mut self, next: &mut Self) -> bool {
+        let (Some((key, add)), Some((next_key, next))) = (self.plain_add(), next.plain_add()) else {
+            return false;
+        };
+        let fits = key == next_key && add.more.len() < MERGED_ENTRIES;
+        if fits {
+            add.more.push(mem::take(&mut next.fields));
+        }
+        fits
+    }
+
+    /// The key and the operation of a small `XADD` that has no options, and leaves the id to the stream.
+    fn plain_add(&mut self) -> Option<(&Bytes, &mut Add)> {
+        let [Op { key, action: Some(Action::Add(add)), .. }] = &mut self.ops[..] else { return None };
+        let has_options = add.ms.is_some() || add.must_exist || add.trim.is_some();
+        (!has_options && add.fields.len() <= MERGED_ENTRY_BYTES).then_some((key, add))
+    }
 }
 
 /// How the outcomes of a request make its reply.

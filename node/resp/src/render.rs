@@ -1,5 +1,7 @@
 //! Turns the outcomes of a request into the reply that Redis gives. Pure.
 
+use core::fmt::NumBuffer;
+
 use bytes::Bytes;
 use dolomedes_raft::command::streams::{
     Action, Entry, Fault, GroupInfo, Id, Op, Outcome, Pending, Stream, decode_fields,
@@ -14,6 +16,7 @@ use crate::{
 
 const TOO_LARGE: &str =
     "ERR the reply would be too large; ask for fewer entries with COUNT, and outside a transaction";
+const IDS_EXHAUSTED: &str = "ERR The stream has exhausted the last possible ID, unable to add more items";
 
 fn id(id: Id) -> Frame {
     text(id.to_string())
@@ -32,7 +35,6 @@ fn error(shape: &Shape, op: &Op, outcome: &Outcome) -> Option<Error> {
         (Fault::TooLarge, _) => TOO_LARGE.into(),
         (Fault::GroupExists, _) => "BUSYGROUP Consumer Group name already exists".into(),
         (Fault::IdTooSmall, _) => "ERR The ID specified in XADD is equal or smaller than the target stream top item".into(),
-        (Fault::IdsExhausted, _) => "ERR The stream has exhausted the last possible ID, unable to add more items".into(),
         (Fault::NoStream, GroupDone | GroupCount | GroupDeleted) => {
             "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
              to create an empty stream automatically."
@@ -71,8 +73,8 @@ impl Replies {
         let exists = first.fault() == Fault::None;
 
         let frame = match shape {
-            Shape::Added if exists => id(first.id),
-            Shape::Added => self.no_text(),
+            Shape::Added if first.fault() == Fault::NoStream => self.no_text(),
+            Shape::Added => return self.added(ops, first),
             Shape::Count | Shape::GroupCount | Shape::GroupDeleted => {
                 number(outcomes.iter().map(|it| it.count).sum())
             }
@@ -112,6 +114,23 @@ impl Replies {
         self.put(&frame);
     }
 
+    /// One reply for each command that the operation has absorbed.
+    fn added(&mut self, ops: &[Op], outcome: &Outcome) {
+        let [Op { action: Some(Action::Add(add)), .. }] = ops else { return };
+        let mut ids = outcome.id.onwards();
+        for _ in 0..=add.more.len() {
+            match ids.next() {
+                Some(id) if outcome.fault() == Fault::None => self.id(id),
+                _ => self.error(IDS_EXHAUSTED),
+            }
+        }
+    }
+
+    fn id(&mut self, id: Id) {
+        let (mut ms, mut sequence) = (NumBuffer::new(), NumBuffer::new());
+        self.text(&[id.ms.format_into(&mut ms), "-", id.sequence.format_into(&mut sequence)]);
+    }
+
     fn entry(&self, entry: &Entry) -> Frame {
         let parts = entry.fields.as_ref().and_then(|fields| decode_fields(fields).ok());
         list([id(entry.id), parts.map_or(self.no_list(), |parts| list(parts.into_iter().map(text)))])
@@ -120,7 +139,20 @@ impl Replies {
     fn entries(&mut self, entries: &[Entry], just_id: bool) {
         self.start_list(entries.len());
         for entry in entries {
-            self.put(&if just_id { id(entry.id) } else { self.entry(entry) });
+            if just_id {
+                self.id(entry.id);
+                continue;
+            }
+
+            self.start_list(2);
+            self.id(entry.id);
+            match entry.fields.as_ref().map(decode_fields) {
+                Some(Ok(parts)) => {
+                    self.start_list(parts.len());
+                    parts.iter().for_each(|part| self.text(&[part]));
+                }
+                _ => self.put(&self.no_list()),
+            }
         }
     }
 

@@ -137,3 +137,17 @@ def test_mistakes_get_the_same_errors():
     for command in lines.replace("\n", "|").split("|"):
         if command.strip():
             compare(servers, [command.split()])
+
+
+@pytest.mark.parametrize("last", ["9000000000000-5", f"9000000000000-{2**64 - 3}", f"{2**64 - 1}-{2**64 - 40}", f"{2**64 - 1}-{2**64 - 1}"])
+def test_a_pipeline_of_additions_gets_the_same_ids(last):
+    """The last id is in the future, so the following ones do not depend on the clock."""
+    servers, chance = both(), random.Random(last)
+    compare(servers, [["XADD", key, last, "f", "v"] for key in "ab"])
+    others = [["XADD", "b", "*", "f", "v"], ["XADD", "a", "*", "f", "v" * 5000], ["XADD", "a", "MAXLEN", 500, "*", "f", "v"], ["XADD", "a", "*", "f"],
+              ["XADD", "none", "NOMKSTREAM", "*", "f", "v"], ["XADD", "a", 1, "f", "v"], ["XLEN", "a"], ["PING"]]
+
+    for other in others * 2:
+        additions = [["XADD", "a", "*", "n", n] for n in range(chance.choice([1, 2, 129, 130, 300]))]
+        compare(servers, [*additions, other, other, *additions])
+    compare(servers, [["XRANGE", "a", "-", "+"], ["XINFO", "STREAM", "a"], ["XRANGE", "b", "-", "+"]])

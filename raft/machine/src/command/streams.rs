@@ -47,6 +47,11 @@ impl Id {
         u128::from(self).checked_add(1).map(Self::from)
     }
 
+    /// This id and all that follow it.
+    pub fn onwards(self) -> impl Iterator<Item = Self> {
+        (u128::from(self)..=u128::MAX).map(Self::from)
+    }
+
     pub fn previous(self) -> Option<Self> {
         u128::from(self).checked_sub(1).map(Self::from)
     }
@@ -204,6 +209,9 @@ pub struct Add {
     pub must_exist: bool,
     #[prost(message, optional, boxed, tag = "5")]
     pub trim: Option<Box<Trim>>,
+    /// The fields of further entries. They get the following ids, as far as there are any.
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub more: Vec<Bytes>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

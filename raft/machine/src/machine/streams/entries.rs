@@ -2,7 +2,7 @@
 //!
 //! Trimming rewrites no run. It deletes whole ones, and hides the start of another by raising the stream's first id.
 
-use std::mem;
+use std::{iter, mem};
 
 use bytes::Bytes;
 use dolomedes_storage::{
@@ -74,8 +74,7 @@ impl Streams<'_, '_> {
     }
 
     pub(super) fn add(&mut self, add: &Add) -> Result<Outcome> {
-        let open = &mut self.open;
-        let Some(next) = open.state.last.next() else { return Ok(Fault::IdsExhausted.into()) };
+        let Some(next) = self.open.state.last.next() else { return Ok(Fault::IdsExhausted.into()) };
         let id = match (add.ms, add.sequence) {
             (None, _) => next.max(Id { ms: self.wall_ms, sequence: 0 }),
             (Some(ms), None) if ms == next.ms => next,
@@ -85,6 +84,16 @@ impl Streams<'_, '_> {
             return Ok(Fault::IdTooSmall.into());
         }
 
+        for (id, fields) in id.onwards().zip(iter::once(&add.fields).chain(&add.more)) {
+            self.append(id, fields);
+        }
+
+        let trimmed = add.trim.as_ref().map(|trim| self.trim(trim)).transpose()?;
+        Ok(Outcome { id, ..trimmed.unwrap_or_default() })
+    }
+
+    fn append(&mut self, id: Id, fields: &Bytes) {
+        let open = &mut self.open;
         if open.state.length == 0 {
             open.state.first = id;
         }
@@ -92,14 +101,11 @@ impl Streams<'_, '_> {
         open.state.length += 1;
         open.state.added += 1;
         open.wakes = true;
-        open.tail.push(Entry { id, fields: Some(add.fields.clone()) });
-        open.tail_bytes += add.fields.len() + 16;
+        open.tail.push(Entry { id, fields: Some(fields.clone()) });
+        open.tail_bytes += fields.len() + 16;
         if open.tail_bytes >= RUN_BYTES {
             self.write_tail();
         }
-
-        let trimmed = add.trim.as_ref().map(|trim| self.trim(trim)).transpose()?;
-        Ok(Outcome { id, ..trimmed.unwrap_or_default() })
     }
 
     pub(super) fn trim(&mut self, trim: &Trim) -> Result<Outcome> {
