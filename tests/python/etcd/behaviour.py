@@ -116,6 +116,40 @@ def test_the_lock_service_serves_in_order_and_forgets_who_has_left():
     equal(calls[4].result().value, b"job/68")
 
 
+def test_a_long_line_over_three_nodes_is_served_in_order():
+    cluster = Cluster(3, ETCD, bootstrap=["--groups", 1])
+    clients, calls = [Client(port_of(node)) for node in cluster.nodes], {}
+    client = clients[0]
+
+    def line():
+        return [kv.lease for kv in client.get(b"job/", range_end=b"job0", sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.ASCEND).kvs]
+
+    for lease in range(1, 17):
+        client("LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=600))
+        calls[lease] = lock(clients[lease % 3], b"job", lease)
+        wait_for("a place in the line", lambda lease=lease: len(line()) == lease)
+    repeated = lock(clients[0], b"job", 14)
+    wait_for("the repeated call", lambda: client.get(b"job/e").kvs[0].version == 2)
+    calls.pop(12).cancel()
+    client("DeleteRange", pb.DeleteRangeRequest(key=b"job/d"))
+    contains(calls.pop(13).exception().details(), "lease not found")
+    wait_for("two to leave", lambda: line() == list(calls))
+
+    # The first three come back, and are served last.
+    returning = [1, 2, 3]
+    while calls:
+        lease = next(iter(calls))
+        key = calls.pop(lease).result().value
+        equal((line()[0], [other for other, call in calls.items() if call.done()]), (lease, []))
+        if lease == 14:
+            equal(repeated.result().value, key)
+        client("DeleteRange", pb.DeleteRangeRequest(key=key))
+        if lease in returning:
+            returning.remove(lease)
+            calls[lease] = lock(clients[lease % 3], b"job", lease)
+            wait_for("its return", lambda: line() == list(calls))
+
+
 def test_a_repeated_lock_call_that_is_cancelled_leaves_the_line():
     client = Client(lone_port())
     for lease in 1, 2:

@@ -37,7 +37,7 @@ impl Etcd {
             None => (0, 0),
         };
         let api = &self.0.api;
-        let asking = api.run_kv(Call { request: Some(kv::Request::Status(Empty {})) });
+        let asking = api.run_kv(Call { request: Some(kv::Request::Status(Empty {})) }, false);
         match timeout(api.node.extend(MEMBER_TIMEOUT), asking).await {
             Ok(Ok(outcome)) => Ok((outcome.revision, bytes)),
             _ => Ok((own, bytes)),

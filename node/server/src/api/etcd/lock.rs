@@ -1,14 +1,14 @@
 //! The Lock service. As with etcd's clients that lock by themselves, each contender puts a key under the lock's name, and the
 //! oldest key holds the lock.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dolomedes_raft::command::{
     Revision,
     kv::{
-        self, Compare, DeleteRangeRequest, Fault, KeyRange, KeyValue, LeaseGrantRequest, Op, PutRequest,
-        RangeRequest, TxnRequest,
+        self, Compare, DeleteRangeRequest, Fault, KeyRange, LeaseGrantRequest, Op, PutRequest, RangeRequest,
+        TxnRequest,
         compare::{Operand, Target},
     },
 };
@@ -17,13 +17,15 @@ use tonic::{Request, Response, Status};
 
 use super::{
     Caller, Etcd, errors,
-    mirror::Cursor,
+    line::{Line, Place},
     wire::{LockRequest, LockResponse, UnlockRequest, UnlockResponse, lock_server::Lock},
 };
 use crate::api::Answer;
 
 /// Of the lease for a request that names none, in seconds.
 const DEFAULT_TTL: i64 = 60;
+/// So many keys hardly all leave while another is put. If they do, that put waits for a quarter of a second.
+const LONG_LINE: usize = 8;
 
 /// A place in the line for a lock.
 struct Contender {
@@ -32,7 +34,7 @@ struct Contender {
     key: Bytes,
     lease: u64,
     /// The keys of all contenders.
-    line: KeyRange,
+    range: KeyRange,
     /// The revision at which this call has put the key, unless that held the lock already.
     joined: Option<Revision>,
 }
@@ -47,8 +49,9 @@ impl Lock for Etcd {
         }
 
         let named = |suffix: &str| Bytes::from([&name, suffix.as_bytes()].concat());
-        let (key, line) = (named(&format!("/{lease:x}")), KeyRange { key: named("/"), end: named("0") });
-        let contender = Contender { etcd: self.clone(), caller, key: key.clone(), lease, line, joined: None };
+        let (key, range) = (named(&format!("/{lease:x}")), KeyRange { key: named("/"), end: named("0") });
+        let contender =
+            Contender { etcd: self.clone(), caller, key: key.clone(), lease, range, joined: None };
         // In a task, so that it can leave the line when the call is cancelled.
         let (answer, answered) = oneshot::channel();
         tokio::spawn(contender.run(answer));
@@ -66,9 +69,9 @@ impl Lock for Etcd {
 impl Contender {
     async fn run(mut self, mut answer: oneshot::Sender<Result<Revision, Status>>) {
         let result = match self.join().await {
-            Ok((revision, ahead)) if ahead.is_empty() => Ok(revision),
-            Ok((revision, ahead)) => tokio::select! {
-                waited = self.wait(revision, ahead) => waited,
+            Ok((place, None)) => Ok(place.put_at),
+            Ok((place, Some(line))) => tokio::select! {
+                waited = line.wait(&place, &self.caller) => waited,
                 status = self.etcd.interrupted(&self.caller) => Err(status),
                 () = answer.closed() => Err(Status::cancelled("")),
             },
@@ -81,68 +84,56 @@ impl Contender {
         }
     }
 
-    /// Puts its key, which keeps its place if it is there. Returns a revision, and the keys that were ahead of it then.
-    async fn join(&mut self) -> Result<(Revision, BTreeSet<Bytes>), Status> {
+    /// Puts its key, which keeps its place if it is there. Returns the line too, unless the key is known to hold the lock.
+    async fn join(&mut self) -> Result<(Place, Option<Arc<Line>>), Status> {
+        let known = self.etcd.line(&self.range);
         let put = Op::Put(PutRequest { key: self.key.clone(), lease: self.lease, ..PutRequest::default() });
-        let KeyRange { key, end: range_end } = self.line.clone();
+        let KeyRange { key, end: range_end } = self.range.clone();
         let list = Op::Range(RangeRequest { key, range_end, keys_only: true, ..RangeRequest::default() });
-        let txn = Op::Txn(TxnRequest { success: vec![put.into(), list.into()], ..TxnRequest::default() });
-        let outcome = self.etcd.run(&self.caller, txn.into()).await?;
+        let listing = vec![put.clone().into(), list.into()];
+        let txn = if known.is_some() {
+            let is_new = self.compare(Target::Create, Operand::CreateRevision(0));
+            TxnRequest { compare: vec![is_new], success: vec![put.into()], failure: listing }
+        } else {
+            TxnRequest { success: listing, ..TxnRequest::default() }
+        };
 
-        let mut line = Vec::<KeyValue>::new();
-        if let Some(kv::Response::Txn(mut txn)) = outcome.op.and_then(|op| op.response)
-            && let Some(kv::Response::Range(range)) = txn.responses.pop().and_then(|op| op.response)
-        {
-            line = range.kvs;
-        }
+        // It cannot get the lock before a release, so it can share the log entry of one.
+        let can_wait = known.as_ref().is_some_and(|line| line.len() >= LONG_LINE);
+        let outcome = self.etcd.run_as(&self.caller, Op::Txn(txn).into(), can_wait).await?;
+        let mut place = Place { key: self.key.clone(), created: outcome.revision, put_at: outcome.revision };
+        self.joined = Some(place.put_at);
+
+        let Some(kv::Response::Txn(mut txn)) = outcome.op.and_then(|op| op.response) else {
+            return Err(Status::internal("the reply does not fit the request"));
+        };
+        let keys = match (txn.responses.pop().and_then(|op| op.response), known) {
+            (Some(kv::Response::Put(_)), Some(line)) => return Ok((place, Some(line))),
+            (Some(kv::Response::Range(range)), _) => range.kvs,
+            _ => Vec::new(),
+        };
         let own =
-            line.iter().find(|kv| kv.key == self.key).ok_or_else(|| errors::of_fault(Fault::KeyNotFound))?;
-        let ahead = line.iter().filter(|kv| kv.create_revision < own.create_revision);
-        let ahead = BTreeSet::from_iter(ahead.map(|kv| kv.key.clone()));
+            keys.iter().find(|kv| kv.key == self.key).ok_or_else(|| errors::of_fault(Fault::KeyNotFound))?;
+        place.created = own.create_revision;
 
-        let was_holder = own.version > 1 && ahead.is_empty();
-        self.joined = (!was_holder).then_some(outcome.revision);
-        Ok((outcome.revision, ahead))
+        if keys.iter().any(|kv| kv.create_revision < place.created) {
+            let line = self.etcd.follow_line(&self.range, place.put_at, &keys);
+            return Ok((place, Some(line)));
+        }
+        if own.version > 1 {
+            self.joined = None;
+        }
+        Ok((place, None))
     }
 
-    /// No key can get ahead of it later, so it only has to see the deletions.
-    async fn wait(&self, revision: Revision, mut ahead: BTreeSet<Bytes>) -> Result<Revision, Status> {
-        let mut follower = self.etcd.follower(revision);
-        let mut cursor = Cursor { range: self.line.clone(), next: revision + 1 };
-        loop {
-            let end = follower.end();
-            while cursor.next < end {
-                let events = follower
-                    .read(&mut cursor, end)
-                    .await?
-                    .ok_or_else(|| errors::of_fault(Fault::Compacted))?;
-                for event in events.iter().filter(|event| event.after().is_none()) {
-                    if *event.key() == self.key {
-                        return Err(errors::of_fault(Fault::LeaseNotFound));
-                    }
-                    ahead.remove(event.key());
-                }
-            }
-
-            if ahead.is_empty() {
-                return Ok(cursor.next - 1);
-            }
-            if !follower.changed().await {
-                return Err(self.caller.cut_off());
-            }
-        }
+    fn compare(&self, target: Target, operand: Operand) -> Compare {
+        Compare { target: target.into(), key: self.key.clone(), operand: Some(operand), ..Compare::default() }
     }
 
     /// Deletes its key, unless a later call has put that again and may hold the lock by now. If this fails, the lease ends it.
     async fn leave(&self) {
         let Some(joined) = self.joined else { return };
-        let operand = Some(Operand::ModRevision(joined.cast_signed()));
-        let compare = vec![Compare {
-            target: Target::Mod.into(),
-            key: self.key.clone(),
-            operand,
-            ..Compare::default()
-        }];
+        let compare = vec![self.compare(Target::Mod, Operand::ModRevision(joined.cast_signed()))];
         let txn = TxnRequest { compare, success: vec![delete(self.key.clone()).into()], failure: Vec::new() };
         let _ = self.etcd.run(&self.caller, Op::Txn(txn).into()).await;
     }

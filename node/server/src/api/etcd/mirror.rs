@@ -179,7 +179,7 @@ async fn follow(api: Api, tail: watch::Sender<Tail>) {
 
 /// Goes on at the present. Each watch then finds out whether it has missed a change.
 async fn skip_history(api: &Api, tail: &watch::Sender<Tail>) {
-    if let Ok(outcome) = api.run_kv(Call { request: Some(kv::Request::Status(Empty {})) }).await {
+    if let Ok(outcome) = api.run_kv(Call { request: Some(kv::Request::Status(Empty {})) }, false).await {
         tail.send_replace(Tail::new(outcome.revision + 1));
     }
 }

@@ -6,6 +6,7 @@ mod cluster;
 mod errors;
 mod keys;
 mod leases;
+mod line;
 mod lock;
 mod mirror;
 mod relay;
@@ -39,7 +40,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, service::Routes};
 
 pub(super) use self::relay::RelayService;
-use self::{auth::Caller, mirror::Mirror};
+use self::{auth::Caller, line::Lines, mirror::Mirror};
 use super::{
     Api,
     port::{Port, Protocol, Serving},
@@ -86,6 +87,7 @@ pub fn serve(port: Port, api: &Api, advertise: &str) -> Serving {
         api: api.clone(),
         meta: api.node.group(META),
         mirror: Mutex::default(),
+        lines: Mutex::default(),
         stopping: stopping.clone(),
     };
     let routes = Etcd(Arc::new(shared)).routes();
@@ -103,6 +105,7 @@ struct Shared {
     meta: Option<Group>,
     /// It runs while anybody watches.
     mirror: Mutex<Weak<Mirror>>,
+    lines: Mutex<Lines>,
     stopping: CancellationToken,
 }
 
@@ -135,13 +138,18 @@ impl Etcd {
 
     /// Runs a call for `caller`. A fault is an error.
     async fn run(&self, caller: &Caller, request: Request) -> Result<Outcome, Status> {
+        self.run_as(caller, request, false).await
+    }
+
+    /// A write that `can_wait` joins the next log entry; see [`Group::submit_as`].
+    async fn run_as(&self, caller: &Caller, request: Request, can_wait: bool) -> Result<Outcome, Status> {
         let call = Call { request: Some(request) };
         caller.may(call.writes())?;
         call.check().map_err(errors::of_fault)?;
 
         let answered = timeout(self.0.api.node.extend(CALL_TIMEOUT), async {
             loop {
-                match self.0.api.run_kv(call.clone()).await {
+                match self.0.api.run_kv(call.clone(), can_wait).await {
                     Err(status) if status.code() == Code::Unavailable => {}
                     Err(status) if status.code() == Code::Unknown && !call.writes() => {}
                     answer => return answer,

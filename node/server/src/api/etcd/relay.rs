@@ -9,7 +9,7 @@ use dolomedes_raft::{
     group::Group,
     machine::read::Feed,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, metadata::MetadataValue};
 
 use super::{
     auth::Replies,
@@ -17,12 +17,15 @@ use super::{
 };
 use crate::{
     api::{
-        Answer, Api, read,
+        Answer, Api, failed, judge, read,
         registry::{as_watch, stream},
-        submit, there, unexpected,
+        there, unexpected,
     },
     service::{Changes, Watch},
 };
+
+/// In the metadata of a write that need not have a log entry of its own.
+const CAN_WAIT: &str = "dolomedes-can-wait";
 
 pub(in crate::api) struct RelayService(pub(in crate::api) Api);
 
@@ -46,13 +49,18 @@ impl Relay for RelayService {
 
 impl Api {
     /// One attempt at a call that has passed its check. After `UNAVAILABLE`, it has had no effect.
-    pub(super) async fn run_kv(&self, call: Call) -> Result<Outcome, Status> {
-        self.relay_call(Request::new(call)).await.map(Response::into_inner)
+    pub(super) async fn run_kv(&self, call: Call, can_wait: bool) -> Result<Outcome, Status> {
+        let mut request = Request::new(call);
+        if can_wait {
+            request.metadata_mut().insert(CAN_WAIT, MetadataValue::from_static("1"));
+        }
+        self.relay_call(request).await.map(Response::into_inner)
     }
 
     async fn relay_call(&self, request: Request<Call>) -> Answer<Outcome> {
         self.rpc.require(SINCE, "the etcd port").await?;
-        self.rpc.serve(META, request, run, there!(RelayClient.run)).await
+        let can_wait = request.metadata().contains_key(CAN_WAIT);
+        self.rpc.serve(META, request, |group, call| run(group, call, can_wait), there!(RelayClient.run)).await
     }
 
     pub(super) async fn follow_keys(&self, request: Request<FollowRequest>) -> Answer<Replies<Batch>> {
@@ -84,14 +92,14 @@ impl Api {
     }
 }
 
-async fn run(group: Group, call: Call) -> Result<Outcome, Status> {
+async fn run(group: Group, call: Call, can_wait: bool) -> Result<Outcome, Status> {
     if !call.writes()
         && let Some(request) = call.request.clone()
         && let Some(outcome) = read(&group, move |state| state.kv(&request)).await?
     {
         return Ok(outcome);
     }
-    match submit(&group, Command::Kv(Box::new(call)), None).await? {
+    match judge(group.submit_as(Command::Kv(Box::new(call)), can_wait).await.map_err(failed)?)? {
         Reply::Kv(outcome) => Ok(*outcome),
         reply => Err(unexpected(&reply)),
     }
