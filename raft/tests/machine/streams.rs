@@ -39,6 +39,14 @@ pub(super) fn command(words: &mut Words<'_>) -> Command {
             Action::Add(Add { fields, ms: (ms > wall_ms).then_some(ms), ..Add::default() })
         })),
         _ => vec![match verb {
+            "pipeline" => {
+                let mut entries = words.rest().into_iter().map(|it| encode_fields(&[owned("v"), owned(it)]));
+                Action::Add(Add {
+                    fields: entries.next().unwrap(),
+                    more: entries.collect(),
+                    ..Add::default()
+                })
+            }
             "trim" => Action::Trim(Trim { max_length: words.number(), ..Trim::default() }),
             "remove" => Action::Remove(Ids { ids: ids(words) }),
             "delete" => Action::Delete(()),

@@ -33,11 +33,13 @@ class Network:
         ends, senders = (source, near.getsockname()), {}
 
         def is_cut():
-            if not self.isolated:
+            # Another thread may end the partition meanwhile.
+            isolated = self.isolated
+            if not isolated:
                 return False
             if not senders:
                 senders.update({node: node.has_connection(*ends) for node in self.nodes.values()})
-            return senders[self.isolated] or self.nodes[port] is self.isolated and any(senders.values())
+            return senders[isolated] or self.nodes[port] is isolated and any(senders.values())
 
         def copy(origin, target):
             with suppress(OSError):

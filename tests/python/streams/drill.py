@@ -80,9 +80,12 @@ def test_no_acknowledged_entry_is_lost():
 
     def produce(node):
         def call(streams, _):
-            value, sent = str(next(values)), time.monotonic()
-            id = streams.xadd("s", {"v": value})
-            history.added.append((sent, time.monotonic(), id, value))
+            # Single entries and pipelines take turns.
+            batch, pipeline = [str(next(values)) for _ in range(1 + progress[node] % 2 * 4)], streams.pipeline(transaction=False)
+            for value in batch:
+                pipeline.xadd("s", {"v": value})
+            sent, ids = time.monotonic(), pipeline.execute()
+            history.added.extend([(sent, time.monotonic(), id, value) for id, value in zip(ids, batch, strict=True)])
             progress[node] += 1
 
         keep_calling(node, producers_stop, call)
