@@ -18,19 +18,25 @@ def measure(what, child):
     start = time.monotonic()
     _, status, usage = os.wait4(child.process.pid, 0)
     assert status == 0, child.stderr
-    print(f"{what}: {usage.ru_maxrss >> 10} MiB, {usage.ru_utime + usage.ru_stime:.0f} s of CPU, {time.monotonic() - start:.0f} s")
+    print(f"{what}: {usage.ru_maxrss >> 10} MiB, {usage.ru_utime + usage.ru_stime:.0f} s of CPU, {time.monotonic() - start:.1f} s")
 
 
-def test_memory_of_a_round():
-    site = Site()
+def test_a_round_that_changes_one_item_in_a_hundred():
+    site, last_request = Site(), []
     spider = Spider(site.url(), PAGED)
-    for first in (0, 10_000):
-        ids = range(first, first + ITEMS)
-        site.routes["/"] = lambda request: hits(ids[500 * (page_number(request) - 1) :][:500])
+    for first in (0, ITEMS // 200):
+
+        def listing(request, ids=range(first, first + ITEMS)):
+            last_request[:] = [time.monotonic()]
+            return hits(ids[500 * (page_number(request) - 1) :][:500])
+
+        site.routes["/"] = listing
         measure("round", spider.start("--refresh", "--strict"))
-    child = dolomedes("items", spider.out, "--file", spider.out / "table.parquet", "--json")
-    measure("items", child)
-    assert json.loads(child.stdout)["items"] == ITEMS
+        print(f"from its last request to its end: {time.monotonic() - last_request[0]:.1f} s")
+    for name in "table.csv", "table.parquet":
+        child = dolomedes("items", spider.out, "--save", spider.out / name, "--json")
+        measure(f"items --save {name}", child)
+        assert json.loads(child.stdout)["items"] == ITEMS
 
 
 def test_rate_of_the_sink_beside_psql():
