@@ -272,7 +272,7 @@ impl<'a> Auditor<'a> {
         let pass = self.pass;
         let was_held = next.hold.take().is_some();
         // The rows of a site that could not be read get no younger.
-        if site.failed.0 == 0 || site.has_live_seed || !site.is_seeded {
+        if site.failed.0 == 0 || site.was_read || !site.is_seeded {
             next.published_ms = pass.now_ms;
         }
         next.keeps_earlier &= !site.is_whole() && !site.is_accepted;

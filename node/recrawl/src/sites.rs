@@ -45,6 +45,8 @@ pub(crate) struct SiteCensus {
     pub is_seeded: bool,
     /// Whether the seeds lead to any page of it that could be read.
     pub has_live_seed: bool,
+    /// Whether this round has read such a page. Behind a listing that fails, its pages are not visited again.
+    pub was_read: bool,
     /// Whether the user has said that its missing items are gone.
     pub is_accepted: bool,
     /// Whether the user has removed it, and dropped its rows.

@@ -46,7 +46,8 @@ impl Round {
         let mut has_recrawled = false;
         let unreadable = pages.each_record(|_, record| {
             has_content |= record.content.is_some();
-            has_recrawled |= record.change.is_some_and(|change| change != Change::New);
+            // A 404 is `gone` even in the first round.
+            has_recrawled |= matches!(record.change, Some(Change::Changed | Change::Unchanged));
             let Some(round) = record.round else { return };
             if record.shortfalls.is_empty() {
                 failures.remove(&record.key());

@@ -353,3 +353,55 @@ def test_a_notice_on_some_pages_deletes_nothing_while_the_others_fail(blank, sta
     del oak.prices[blank[0]]
     oak.failing = lambda path: html("<h1>No longer sold</h1>") if path[3:] == blank[0] else None
     equal((user.night(), user.tables()), ({}, user.truth()))
+
+
+def carry_prices(user, **fields):
+    """The rules of a shop whose front page has the prices, and is the only way to its products."""
+    entry = {"name": "entry", "each": {"css": "li"}, "emit": False, "fields": {"listed": FIELDS["price"]}, "follow": [{"css": "a", "rule": "product", "carry": ["listed"]}]}
+    product = {"name": "product", "key": ["sku"], "fields": {"sku": FIELDS["sku"], "name": FIELDS["name"]} | (fields or {"price": {"carried": "listed"}})}
+    user.rules.write_text(json.dumps({"follow-only": True, "rules": [entry | {"match": {"url": "/$"}}, product | {"match": {"url": "/p/"}}]}))
+
+
+class ListedShop(Shop):
+    def body(self, path):
+        entries = (f"<li><a href=/p/{sku}>{sku}</a><p class={self.classes['price']}>{price}</p>" for sku, price in self.prices.items())
+        return "".join(entries) if path == "/" else super().body(path)
+
+
+@pytest.mark.parametrize(("kind", "failing", "older"), [(OnLaptop, "/", {"oak"}), (InCluster, "/", {"oak"}), (OnLaptop, "/p/S1", set())])
+def test_the_rows_behind_a_listing_that_is_down_grow_older(kind, failing, older):
+    oak = ListedShop("oak", 12)
+    user = kind(Market(oak, ListedShop("elm", 12)))
+    carry_prices(user)
+    user.night()
+    oak.failing = lambda path: path == failing and Response(status=500)
+    for _ in range(2):
+        before, second = user.sites(), int(time.time())
+        wait_for("the next second", lambda second=second: int(time.time()) > second)
+        user.night(code=3)
+        equal({name for name, site in user.sites().items() if site["published_at"] == before[name]["published_at"]}, older)
+
+
+@pytest.mark.parametrize("fields", [{}, {"price": {"template": "{{ carried.listed }}"}}, {"shown": FIELDS["price"] | {"emit": False}, "price": {"template": "{{ shown }}"}}])
+def test_a_repair_tells_of_a_lost_field_that_it_cannot_check(fields):
+    oak = ListedShop("oak", 12)
+    user = OnLaptop(Market(oak))
+    carry_prices(user, **fields)
+    user.night()
+    repair = ["rules", "repair", user.rules, user.home / "shops", "--delay", 0, *LOCAL]
+    contains(dolomedes(*repair).finish().stderr, "nothing to repair")
+
+    oak.classes["price"] = "amount"
+    equal(user.night(code=3), {"oak": "held"})
+    contains(dolomedes(*repair).finish(1).stderr, "`price`: not repaired")
+
+
+@pytest.mark.parametrize(("status", "runs"), [(404, 1), (410, 1), (404, 2)])
+def test_the_end_of_a_listing_is_no_sign_of_an_earlier_round(status, runs):
+    oak = Shop("oak", 12, has_pages=False)
+    oak.answer = lambda request: Response(status=status) if request.query else Shop.answer(oak, request)
+    user = OnLaptop(Market(oak), "--only-changes", again="--fresh")
+    user.edit(paginate={"param": "page"})
+    for _ in range(runs):
+        user.night()
+    contains(user("changes").stderr, "nothing to compare yet")

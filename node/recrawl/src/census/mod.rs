@@ -189,7 +189,9 @@ impl Census {
         page.streak = history.streak;
         let own = &mut self.sites.all[site as usize];
         own.is_seeded |= latest.origin() == Origin::Seed || roots.is_seed(id);
-        own.has_live_seed |= root == Some(Root::Seed) && page.state == State::Read;
+        let is_live = root == Some(Root::Seed) && page.state == State::Read;
+        own.has_live_seed |= is_live;
+        own.was_read |= is_live && (page.is_fresh || latest.round >= pass.head.round);
         if is_reached {
             own.doubts.is_outdated |= latest.rules_version != rules.id;
             own.doubts.is_open |= latest.is_open;

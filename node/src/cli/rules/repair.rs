@@ -17,7 +17,7 @@ use dolomedes_items::{Input, RuleVersion, on_pool};
 use dolomedes_options::{NetworkOptions, redact, units};
 use dolomedes_results::{
     Lines,
-    publication::{Publication, site_of},
+    publication::{Publication, RuleCounts, Site, site_of},
 };
 use dolomedes_rules::{Request, bound::Bound};
 use serde_json::{Map, Value, json};
@@ -191,13 +191,43 @@ async fn repair(
     repaired.map_err(anyhow::Error::msg)
 }
 
+/// The fields without a selector of their own, which a repair cannot check, that a held round has lost.
+fn emptied_indirect_fields(publication: &Publication, version: &RuleVersion) -> Vec<Repair> {
+    let filled_share = |counts: &[RuleCounts], rule: &str, field: &str| {
+        let counts = counts.iter().find(|counts| counts.rule == rule && counts.items > 0)?;
+        Some(counts.fields.iter().find(|it| it.name == field)?.filled as f64 / counts.items as f64)
+    };
+
+    let mut results = Vec::new();
+    for rule in &version.rules.rules {
+        for field in rule.written_fields().filter(|field| field.sources.is_empty()) {
+            let has_emptied = |site: &Site| {
+                let before = filled_share(&site.counts, &rule.name, &field.name)?;
+                let now = filled_share(&site.hold.as_ref()?.counts, &rule.name, &field.name)?;
+                Some(before > 0.0 && now <= before / 2.0)
+            };
+            if publication.sites.values().any(|site| has_emptied(site) == Some(true)) {
+                results.push(Repair {
+                    rule: rule.name.clone(),
+                    field: field.name.to_string(),
+                    repaired: false,
+                    reason:
+                        "it has lost its values, which come from other fields; fix their selectors by hand"
+                            .to_owned(),
+                });
+            }
+        }
+    }
+    results
+}
+
 /// Each held site has its own design, and the selectors of the other sites must stay.
 async fn repair_held_sites(
     path: &Path,
+    publication: &Publication,
     args: &RepairArgs,
     version: &Arc<RuleVersion>,
 ) -> anyhow::Result<(String, Vec<Repair>)> {
-    let publication = path.parent().map(Publication::open).transpose()?.flatten().unwrap_or_default();
     let held =
         Vec::from_iter(publication.sites.iter().filter(|(_, site)| site.hold.is_some() && site.rows > 0));
     if held.is_empty() || publication.sites.len() == 1 {
@@ -229,7 +259,13 @@ pub(super) async fn run(args: &RepairArgs, exit: &mut Exit) -> anyhow::Result<Re
     }
     let path =
         if args.items.is_dir() { args.items.join(dolomedes_results::ITEMS_FILE) } else { args.items.clone() };
-    let (repaired, results) = repair_held_sites(&path, args, &version).await?;
+    let publication = path.parent().map(Publication::open).transpose()?.flatten().unwrap_or_default();
+    let (repaired, mut results) = repair_held_sites(&path, &publication, args, &version).await?;
+    // A field that was repaired may be the one that they use.
+    if results.is_empty() {
+        results = emptied_indirect_fields(&publication, &version);
+    }
+
     let (old, new) = (Bound::split(&version.text).0, Bound::split(&repaired).0);
     for result in &results {
         let verdict = if result.repaired { "repaired" } else { "not repaired" };

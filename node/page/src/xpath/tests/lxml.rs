@@ -12,7 +12,7 @@ const CASES: usize = 10_000;
 fn generated_cases_agree_with_lxml_needs_python() {
     let python = std::env::var("DOLOMEDES_PYTHON").unwrap_or_else(|_| "python3".into());
     let seed = std::env::var("DOLOMEDES_XPATH_SEED").unwrap_or_else(|_| "1".into());
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/python/xpath_cases.py");
+    let script = "../../tests/python/xpath_cases.py";
     let output =
         Command::new(python).args([script, &seed, &CASES.to_string()]).output().expect("cannot run Python");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
